@@ -13,11 +13,17 @@ FROM ${BASE} AS base
 ARG EDITION
 # dpkg: no documentation in images but each package's licence. apt: only what is named, no cache left
 # in a layer, and no success without every list: a mirror without its security updates is none.
-RUN printf 'path-exclude=/usr/share/doc/*\npath-exclude=/usr/share/man/*\npath-exclude=/usr/share/locale/*\npath-include=/usr/share/doc/*/copyright\n' \
+# Its index of packages takes seconds to make: kept among the lists, and removed with them.
+# No private key in any layer: not the one that ssl-cert draws when it is installed, the same for all
+# who get the image, nor those of aiosmtpd's tests. No fsync: an unfinished layer is thrown away.
+RUN printf '%s\n' 'path-exclude=/usr/share/doc/*' 'path-exclude=/usr/share/man/*' \
+      'path-exclude=/usr/share/locale/*' 'path-include=/usr/share/doc/*/copyright' \
+      'path-exclude=/usr/lib/python3/dist-packages/aiosmtpd/tests/certs/*.key' force-unsafe-io \
       > /etc/dpkg/dpkg.cfg.d/citadelle \
  && printf '%s\n' 'APT::Install-Recommends "false";' 'APT::Install-Suggests "false";' \
-      'Dir::Cache::pkgcache "";' 'Dir::Cache::srcpkgcache "";' 'APT::Update::Error-Mode "any";' \
-      'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb"; };' \
+      'Dir::Cache::pkgcache "/var/lib/apt/lists/pkgcache.bin";' 'Dir::Cache::srcpkgcache "";' \
+      'Acquire::Languages "none";' 'APT::Update::Error-Mode "any";' \
+      'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb /etc/ssl/private/*.key"; };' \
       > /etc/apt/apt.conf.d/citadelle \
  && printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d && chmod 0755 /usr/sbin/policy-rc.d \
  && mkdir -p /etc/citadelle /var/lib/citadelle
@@ -92,7 +98,6 @@ RUN groupadd -g ${UID_HAPROXY} haproxy \
 ENTRYPOINT ["/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
 
 # trixie's PgBouncer 1.24: a client whose COPY fails keeps its connection to PostgreSQL until it leaves.
-# /etc/ssl/private: ssl-cert draws a key when it is installed, the same for all who get the image.
 FROM forky AS pgbouncer
 ARG UID_PGBOUNCER
 ARG PGBOUNCER_MINIMUM
@@ -100,7 +105,7 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && useradd -r -u ${UID_PGBOUNCER} -g pgbouncer -d /var/lib/citadelle pgbouncer \
  && apt-get update \
  && apt-get satisfy -y "pgbouncer (>= ${PGBOUNCER_MINIMUM}), postgresql-client-17" \
- && rm -rf /var/lib/apt/lists/* /etc/ssl/private/*.key \
+ && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
 USER pgbouncer
@@ -143,7 +148,8 @@ RUN apt-get update && apt-get install -y gcc libc6-dev && cd /tmp \
     done \
  && rm -rf /var/lib/apt/lists/*
 
-FROM forky AS pg
+# PostgreSQL's packages: installed while Patroni's wheels are built.
+FROM forky AS postgresql
 ARG UID_PG
 # create_main_cluster: the data directory is Patroni's business.
 RUN groupadd -g ${UID_PG} postgres \
@@ -152,7 +158,7 @@ RUN groupadd -g ${UID_PG} postgres \
  && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
  && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit pgbackrest python3 curl \
       postgresql-17-hypopg postgresql-17-pgvector \
- && rm -rf /var/lib/apt/lists/* /etc/ssl/private/*.key /etc/pgbackrest.conf \
+ && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
 # A later major version stands beside 17, which opens the data and the backups of before `invoke
 # upgrade`; pgBackRest has to know it. Debian 13 has neither.
@@ -161,7 +167,7 @@ ARG POSTGRESQL_MINIMUM
 RUN if [ ${PG_MAJOR} = 18 ]; then apt-get update \
       && apt-get satisfy -y -t forky "postgresql-18 (>= ${POSTGRESQL_MINIMUM})" \
       && apt-get install -y -t forky postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector pgbackrest \
-      && rm -rf /var/lib/apt/lists/* /etc/ssl/private/*.key /etc/pgbackrest.conf; \
+      && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf; \
     fi
 # What else .env asks for, for each version that the image has.
 ARG PG_EXTENSIONS
@@ -176,6 +182,9 @@ ARG UID_BACKUP
 RUN useradd -r -u ${UID_BACKUP} -g postgres -d /var/lib/pgbackrest pgbackrest \
  && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup \
  && install -d -m 0750 -o postgres -g postgres /var/lib/pgbackrest/drill
+
+FROM postgresql AS pg
+ARG PG_MAJOR
 COPY --from=patroni /opt/patroni /opt/patroni
 COPY --from=announce /tmp/lib /usr/lib/postgresql
 # Whoever starts postgres starts ours, which becomes Debian's.

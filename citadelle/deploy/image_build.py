@@ -6,18 +6,21 @@ import hashlib
 import os
 import shutil
 import tempfile
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from datetime import UTC, datetime, timedelta
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 from citadelle import pki
 from citadelle.base import files, lock
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
+from citadelle.base.progress import Steps, console
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, owned
 from citadelle.deploy import bundled, debian, images, packages, shipping
+from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
 from citadelle.model.settings import Settings
@@ -30,6 +33,13 @@ CONTEXT = ROOT / "build" / "images"
 BUILD_SECONDS = 1800
 # An interrupted build goes on with the packages that it began with, if they are no older.
 RESUMED = timedelta(hours=3)
+NO_CACHE = "--no-cache"
+# The stages that make Patroni's wheels, and that install them.
+WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
+# A build waits for the mirror and the disk as much as it computes.
+AT_ONCE = 4
+# The longest chain of stages: started before the others.
+FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "announce", "pg", "tools")
 
 
 def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
@@ -41,7 +51,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
     _adopt(cluster, steps)
     made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
     if made:
-        options = ["--no-cache"] if anew else []
+        options = [NO_CACHE] if anew else []
         _make(cluster, steps, images.current_edition(), made, *options)
     listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
     if made or not listing.is_file():
@@ -117,17 +127,60 @@ def _write_edition(edition: str) -> None:
 def _make(
     cluster: Cluster, steps: Steps, edition: str, stages: Sequence[str], *options: str
 ) -> None:
-    """Build images of an edition."""
-    # Wheels and build context are the checkout's, whatever the cluster.
+    """Build images of an edition, each as soon as the stages that it needs are built."""
+    # Wheels and build contexts are the checkout's, whatever the cluster.
     with lock.held(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
-        base = wheels(cluster, steps)
-        _context()
+        with steps.step("Image de base (Debian 13)"):
+            base = debian.base_image(cluster.settings)
         labels = {**_labels(cluster), "base": debian.identity(base)}
         arguments = _arguments(cluster.topology, base, edition)
-        for stage in stages:
-            with steps.step(f"Image {stage}"):
+
+        def make(stage: str) -> None:
+            if stage == WHEEL_BUILDER:
+                _wheels(cluster.topology, base, _labels(cluster))
+            elif stage in stages:
                 image = images.name(cluster.topology, stage, edition)
-                _build(image, stage, arguments, labels, *options)
+                _build(stage, arguments, f"--tag={image}", *_marks(labels), *options)
+            elif NO_CACHE not in options:
+                # Into the builder's cache, once: the images that need it share its layers.
+                _build(stage, arguments)
+
+        with steps.step(f"Images : {', '.join(stages)}"):
+            for stage in _concurrently(make, _graph(stages)):
+                if stage in stages:
+                    console.print(f"    Image {stage} prête")
+
+
+def _dockerfile() -> Dockerfile:
+    return Dockerfile((images.SOURCES / "Dockerfile").read_text(encoding="utf-8"))
+
+
+def _graph(stages: Sequence[str]) -> dict[str, set[str]]:
+    """Return what each stage waits for."""
+    recipe = _dockerfile()
+    graph = {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
+    if WHEEL_INSTALLER in graph:
+        graph[WHEEL_INSTALLER].add(WHEEL_BUILDER)
+        graph[WHEEL_BUILDER] = recipe.needs(WHEEL_BUILDER)
+    return graph
+
+
+def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> Iterator[str]:
+    """Yield each stage once it is made; none is started after a failure."""
+    order = TopologicalSorter(graph)
+    order.prepare()
+    running: dict[Future[None], str] = {}
+    waiting: list[str] = []
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        while order.is_active():
+            waiting = sorted([*waiting, *order.get_ready()], key=lambda one: one not in FIRST)
+            while waiting and len(running) < AT_ONCE:
+                stage = waiting.pop(0)
+                running[pool.submit(make, stage)] = stage
+            for ended in wait(running, return_when=FIRST_COMPLETED).done:
+                ended.result()
+                order.done(stage := running.pop(ended))
+                yield stage
 
 
 def wheels(cluster: Cluster, steps: Steps) -> str:
@@ -168,29 +221,24 @@ def _marks(labels: dict[str, str]) -> list[str]:
     return [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
 
 
-def _context(*, wheels: bool = True) -> None:
-    """Lay out the build context: the sources and the wheels, if they are there yet."""
-    if CONTEXT.exists():
-        shutil.rmtree(CONTEXT)
-    shutil.copytree(images.SOURCES, CONTEXT, ignore=shutil.ignore_patterns(*images.IGNORED))
-    if wheels:
-        shutil.copytree(WHEELS, CONTEXT / "wheels")
-    else:
-        (CONTEXT / "wheels").mkdir()
-
-
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
     s = topology.settings
     own = {"PG_MAJOR": s.pg_major, "PG_EXTENSIONS": " ".join(s.pg_extensions)}
     return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}
 
 
-def _build(
-    image: str, stage: str, arguments: dict[str, str], labels: dict[str, str], *options: str
-) -> None:
+def _build(stage: str, arguments: dict[str, str], *options: str) -> None:
+    """Build one stage, from a context of its own: the sources, and the wheels if it needs them."""
+    recipe = _dockerfile()
     given = [f"--build-arg={key}={value}" for key, value in arguments.items()]
-    argv = ["build", f"--target={stage}", f"--tag={image}", *options, *given, *_marks(labels)]
-    engine.docker(*argv, str(CONTEXT), seconds=BUILD_SECONDS)
+    with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
+        context = Path(scratch) / stage
+        shutil.copytree(images.SOURCES, context, ignore=shutil.ignore_patterns(*images.IGNORED))
+        (context / "Dockerfile").write_text(recipe.only(stage), encoding="utf-8")
+        if WHEEL_INSTALLER in recipe.closure([stage]):
+            shutil.copytree(WHEELS, context / "wheels")
+        argv = ["build", f"--target={stage}", "--force-rm", *options, *given, str(context)]
+        engine.docker(*argv, seconds=BUILD_SECONDS)
 
 
 def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
@@ -199,9 +247,9 @@ def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
     want = f"# {hashlib.sha256(images.LOCK.read_bytes() + base.encode()).hexdigest()}\n"
     if stamp.is_file() and stamp.read_text().startswith(want):
         return
-    _context(wheels=False)
-    builder = images.name(topology, "wheels")
-    _build(builder, "wheels", _arguments(topology, base, images.current_edition()), labels)
+    builder = images.name(topology, WHEEL_BUILDER)
+    arguments = _arguments(topology, base, images.current_edition())
+    _build(WHEEL_BUILDER, arguments, f"--tag={builder}", *_marks(labels))
     with tempfile.TemporaryDirectory(dir=_parent(WHEELS)) as scratch:
         _run_pip(builder, Path(scratch))
         wheels = sorted(Path(scratch).glob("*.whl"))

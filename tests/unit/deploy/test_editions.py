@@ -25,6 +25,7 @@ def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     path = tmp_path / "build" / "edition"
     monkeypatch.setattr(images, "EDITION", path)
     monkeypatch.setattr(image_build, "CONTEXT", tmp_path / "images")
+    monkeypatch.setattr(image_build, "WHEELS", tmp_path / "wheels")
     monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
     monkeypatch.setattr(debian, "identity", lambda _: "base@sha256:1")
     return path
@@ -96,16 +97,16 @@ def test_new_images_are_in_force_at_the_end(
 ) -> None:
     """Each was built for an edition that no cache knows."""
     built: list[str] = []
-    monkeypatch.setattr(image_build, "wheels", lambda *_: "base")
-    monkeypatch.setattr(image_build, "_context", lambda: None)
+    monkeypatch.setattr(debian, "base_image", lambda *_: "base")
+    monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", set)
     monkeypatch.setattr(engine, "docker", lambda *argv, **_: built.append(" ".join(argv)))
     image_build.renew(ready, Steps())
     new = edition.read_text()
 
     assert new > LATER
-    assert len(built) == len(images.STAGES)
-    assert all(f"EDITION={new} " in one and f"-{new} " in one for one in built)
+    assert sum(f"-{new} " in one for one in built) == len(images.STAGES)
+    assert all(f"EDITION={new} " in one for one in built)
 
 
 def test_failed_build_changes_nothing(
@@ -116,13 +117,13 @@ def test_failed_build_changes_nothing(
     built: list[str] = []
 
     def docker(*argv: str, **_: object) -> str:
-        if len(built) == len(images.STAGES) - 1:
+        if "--target=tools" in argv:
             raise CitadelleError("miroir coupé")
-        built.append(next(one for one in argv if one.startswith("--tag=")))
+        built.extend(one for one in argv if one.startswith("--tag="))
         return ""
 
-    monkeypatch.setattr(image_build, "wheels", lambda *_: "base")
-    monkeypatch.setattr(image_build, "_context", lambda: None)
+    monkeypatch.setattr(debian, "base_image", lambda *_: "base")
+    monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", set)
     monkeypatch.setattr(engine, "docker", docker)
     with pytest.raises(CitadelleError, match="miroir"):

@@ -29,7 +29,7 @@ namespace = Collection(
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
     *(proofs.bench, proofs.stress, proofs.audit),
-    *(wan.wan, machines.flows),
+    *(wan.wan, machines.flows, cluster.fencer),
 )
 
 GROUPS = {

@@ -11,7 +11,7 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.commands.shared import alone, complete_env, current_cluster, operator, warn
 from citadelle.deploy import services
 from citadelle.model import env, rules_places
 from citadelle.operate import show
@@ -25,6 +25,8 @@ def certs(_c: Context, detail: bool = False) -> None:
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
         if env.place(home()):
             console.print("machines.yml créé : tout sur cette machine.")
+        if env.needs_migration(home()):
+            complete_env()
         cluster = current_cluster()
         warn(rules_places.warned(cluster.topology))
         issued = pki.ensure(cluster)

@@ -18,9 +18,9 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.clients import engine
-from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
+from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
 from citadelle.deploy import image_build, images, services
-from citadelle.model import env, rules_places
+from citadelle.model import env, env_file, rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.operate import doctor as doctor_
 from citadelle.operate import (
@@ -54,14 +54,8 @@ def env_(_c: Context) -> None:
             console.print("machines.yml créé : les machines et leurs nœuds. Relisez-le.")
         if env.create(home()):
             console.print(".env créé (mode 0600), secrets tirés au hasard. Relisez-le.")
-        else:
-            added, gone = env.complete(home())
-            if added:
-                console.print(f".env : ajouté à la fin, à relire : {', '.join(added)}.")
-            if gone:
-                console.print(f".env : retiré, n'existe plus : {', '.join(gone)}.")
-            if not added and not gone:
-                console.print(".env existe : inchangé.")
+        elif not complete_env():
+            console.print(".env existe : inchangé.")
         current_cluster()
 
 
@@ -87,6 +81,9 @@ def up(_c: Context) -> None:
         cluster = current_cluster()
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn([*rules_places.warned(cluster.topology), *ends])
+        pki.require(cluster)
+        if missing := env_file.outdated(cluster.home.env_file)[0]:
+            warn([f".env : valeur par défaut pour {', '.join(missing)} (« invoke env » l'écrit)."])
         if new := nodes.joining(cluster):
             with operator(JOINING):
                 steps = nodes.add(cluster, new)
@@ -107,6 +104,15 @@ def start(_c: Context) -> None:
         if left := revive.start(current_cluster(), Steps()):
             console.print(f"[red]✘[/] Arrêtés, laissés : {', '.join(left)} (« invoke up »).")
             raise Exit("", code=1)
+
+
+@task
+def fencer(_c: Context) -> None:
+    """Sans effet : les pods remplacent eux-mêmes un primaire mort."""
+    console.print(
+        "Le fencer n'est plus nécessaire : les pods PostgreSQL remplacent eux-mêmes un primaire "
+        "mort (SUCCESSION_SECONDS, docs/succession.md). Désactivez son unité systemd."
+    )
 
 
 @task

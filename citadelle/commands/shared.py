@@ -16,7 +16,7 @@ from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import home
 from citadelle.clients import engine, operator_lock
-from citadelle.model import places
+from citadelle.model import env, places
 from citadelle.model.cluster import Cluster
 from citadelle.operate import toolbox
 
@@ -79,6 +79,16 @@ def alone(task: str) -> Iterator[None]:
 def current_cluster() -> Cluster:
     """Return this home's cluster, as ``.env`` describes it."""
     return Cluster.load(home())
+
+
+def complete_env() -> bool:
+    """Bring ``.env`` up to date and say what changed; return whether anything did."""
+    added, gone = env.complete(home())
+    if added:
+        console.print(f".env : ajouté à la fin, à relire : {', '.join(added)}.")
+    if gone:
+        console.print(f".env : retiré, n'existe plus : {', '.join(gone)}.")
+    return bool(added or gone)
 
 
 def on_one_machine(cluster: Cluster, why: str) -> Cluster:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import env_file, places, rules_places
+from citadelle.model import env, env_file, rules_places
 from citadelle.model.places import Places
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -38,7 +38,7 @@ class Cluster:
     @classmethod
     def load(cls, home: Home) -> Cluster:
         """Return the cluster of a home, as ``.env`` and ``machines.yml`` describe it now."""
-        return cls(described(env_file.load(home.env_file), places.load(home.machines)), home)
+        return cls(described(env_file.load(home.env_file), env.load_places(home)), home)
 
     @property
     def settings(self) -> Settings:

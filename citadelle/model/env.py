@@ -19,7 +19,7 @@ from citadelle.base.workspace import ROOT, Home
 from citadelle.model import env_file, migration, places
 from citadelle.model.settings import FIELDS
 
-EXAMPLE = ROOT / ".env.example"
+EXAMPLE, defaults = env_file.EXAMPLE, env_file.defaults
 MACHINES = ROOT / "machines.example.yml"
 ALPHABET = string.ascii_letters + string.digits
 # 32 letters out of 62 hold 190 bits, above the 128 that ANSSI's guide asks of keys.
@@ -55,8 +55,25 @@ def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
         return False
     if changes is None and home.env_file.exists():
         changes = migration.places(env_file.outdated(home.env_file)[1])
-    _write(home.machines, places.fill(MACHINES.read_text(encoding="utf-8"), changes or {}), 0o644)
+    _write(home.machines, _machines(changes or {}), 0o644)
     return True
+
+
+def load_places(home: Home) -> places.Places:
+    """Read ``machines.yml``, or what an ``.env`` of format 1 says in its stead."""
+    if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
+        return places.parse(_machines(migration.places(retired)))
+    return places.load(home.machines)
+
+
+def _machines(changes: Mapping[str, object]) -> str:
+    return places.fill(MACHINES.read_text(encoding="utf-8"), changes)
+
+
+def needs_migration(home: Home) -> bool:
+    """Tell whether ``.env`` must be rewritten before a cluster starts: defaults do not suffice."""
+    missing, retired = env_file.outdated(home.env_file)
+    return bool(retired) or any(name in env_file.NO_DEFAULT for name in missing)
 
 
 def complete(home: Home) -> tuple[list[str], list[str]]:
@@ -73,6 +90,7 @@ def complete(home: Home) -> tuple[list[str], list[str]]:
     missing, retired = env_file.outdated(home.env_file)
     if not missing and not retired:
         return [], []
+    env_file.refuse_lost(home.env_file, missing)
     place(home)
     text, before = home.env_file.read_text(encoding="utf-8"), home.env_file.stat()
     renewed = migration.renewed(dotenv_values(home.env_file, interpolate=False)) if retired else []
@@ -96,7 +114,10 @@ def change(home: Home, values: Mapping[str, str]) -> None:
     line = re.compile(rf"^([ \t]*(?:export +)?({'|'.join(values)}) *=).*$", re.MULTILINE)
     text = line.sub(lambda found: found[1] + values[found[2]], text)
     found = dotenv_values(stream=io.StringIO(text), interpolate=False)
-    env_file.parse({key: known or "" for key, known in found.items()})
+    if absent := {name: value for name, value in values.items() if name not in found}:
+        text += "\n" + fill(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+    given = {key: known or "" for key, known in found.items()} | absent
+    env_file.parse(env_file.with_defaults(given))
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
 
@@ -146,11 +167,6 @@ def fill(example: str, overrides: Mapping[str, str]) -> str:
         else:
             lines.append(line)
     return "".join(lines)
-
-
-def defaults() -> dict[str, str]:
-    """Return the values of ``.env.example``; a secret's is empty."""
-    return {name: value or "" for name, value in dotenv_values(EXAMPLE, interpolate=False).items()}
 
 
 def draw() -> str:

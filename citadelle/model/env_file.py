@@ -4,32 +4,65 @@ from __future__ import annotations
 
 import difflib
 import io
-import re
+import secrets
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from dotenv.parser import parse_stream
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, Home
+from citadelle.model import migration
 from citadelle.model.rules import RULES
-from citadelle.model.settings import FIELDS, Settings
+from citadelle.model.settings import FIELDS, KINDS, Settings
 
 # Any right of the group or of other accounts: .env holds every secret.
 OTHERS = stat.S_IRWXG | stat.S_IRWXO
-# Variables of earlier versions; model/migration.py knows what took their place.
-RETIRED = re.compile(r"FENCER|DATACENTERS|[A-Z]+\d_(DC|PRIORITY|((RW|RO|ADMIN)_)?PUBLISHED_PORT)")
+EXAMPLE = ROOT / ".env.example"
+SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
+# Under the default name, `up` would start a second, empty cluster.
+NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
 
 
 def load(env_file: Path) -> Settings:
-    """Read and check ``.env``.
+    """Read and check ``.env`` of any release, and leave it as it is.
+
+    A variable that it lacks takes its default.
 
     Raises:
         CitadelleError: with every problem found, one line each, or when other accounts may
             read the file.
     """
     values, problems = _open(env_file)
-    return _check(values, problems)
+    if not problems:
+        refuse_lost(env_file, FIELDS.keys() - values.keys())
+    if migration.retired(values):
+        # Never delivered: that takes a CA, which `invoke certs` issues once .env has real ones.
+        values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
+    return _check(with_defaults(values), problems)
+
+
+def defaults() -> dict[str, str]:
+    """Return the values of ``.env.example``; a secret's is empty."""
+    return _read(EXAMPLE)[0]
+
+
+def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of any release as today's, with the defaults of those that lack."""
+    known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
+    return known | migration.translated(values)
+
+
+def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
+    """Raise CitadelleError for a missing variable without a default that a cluster may use."""
+    home = Home(env_file.parent)
+    if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
+        raise CitadelleError(
+            f".env : il manque {', '.join(lost)}, que le cluster utilise déjà ; rien n'est "
+            "régénéré. Reprenez la ligne d'une copie de .env ou du coffre (« invoke vault.import "
+            "FICHIER » dans un clone neuf), ou écrivez vous-même une nouvelle valeur."
+        )
 
 
 def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
@@ -41,8 +74,7 @@ def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
     values, problems = _open(env_file)
     if problems:
         raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
-    retired = {name: value for name, value in values.items() if RETIRED.fullmatch(name)}
-    return [name for name in FIELDS if name not in values], retired
+    return [name for name in FIELDS if name not in values], migration.retired(values)
 
 
 def parse(values: Mapping[str, str]) -> Settings:
@@ -107,10 +139,7 @@ def _check(values: Mapping[str, str], problems: list[str]) -> Settings:
 
 
 def _unknown(values: Mapping[str, str]) -> Iterator[str]:
-    unknown = sorted(set(values) - set(FIELDS))
-    if retired := [name for name in unknown if RETIRED.fullmatch(name)]:
-        yield f"{', '.join(retired)} : d'une version précédente, « invoke env » s'en charge"
-    for name in (name for name in unknown if name not in retired):
+    for name in sorted(set(values) - set(FIELDS)):
         close = difflib.get_close_matches(name, FIELDS, n=1)
         hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
         yield f"clé inconnue {name}{hint}"

@@ -2,14 +2,37 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
+from citadelle.base.workspace import Home
 from citadelle.model.endpoints import PUBLISHED
 
 # There were two load balancers and two poolers, each with variables of its own.
 NUMBERS = (1, 2)
 # Defaults that now mean something else: this one counted the connections of one load balancer.
 OLD_DEFAULTS = {"HAPROXY_CLIENTS_PER_ADDRESS": "50"}
+# The variables of format 1, which had no machines.yml.
+RETIRED = re.compile(r"FENCER|DATACENTERS|[A-Z]+\d_(DC|PRIORITY|((RW|RO|ADMIN)_)?PUBLISHED_PORT)")
+# Secrets that format 1 did not have, and a certificate authority that came with them.
+LATER_SECRETS = {"BACKUP_KEY": "backup", "WATCH_PASSWORD": "backup"}
+
+
+def retired(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that no longer exist."""
+    return {name: value for name, value in values.items() if RETIRED.fullmatch(name)}
+
+
+def translated(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables under today's names; what ``machines.yml`` takes is left out."""
+    old = retired(values)
+    gone = {*old, *(renewed(values) if old else ())}
+    return ports(old) | {name: value for name, value in values.items() if name not in gone}
+
+
+def in_use(home: Home, variable: str) -> bool:
+    """Tell whether a cluster may already depend on a variable's value: none runs without its CA."""
+    return (home.pki / LATER_SECRETS.get(variable, "server") / "ca.crt").is_file()
 
 
 def places(retired: Mapping[str, str]) -> dict[str, object]:

@@ -24,6 +24,7 @@ from citadelle.operate import (
     etcd_leader,
     journal,
     moves,
+    outage,
     preflight,
     recreate,
     reload,
@@ -83,6 +84,7 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
     """Bring up everything but PostgreSQL, and deliver its files."""
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
+    outage.announce(cluster)
     install(cluster, steps)
     with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
         start(cluster, *_before_patroni(cluster.topology))
@@ -155,6 +157,7 @@ def install(cluster: Cluster, steps: Steps) -> None:
     ):
         with steps.step("etcd : nouveau port des membres"):
             moves.move_peers(old, cluster)
+    outage.renumber_networks(cluster, steps)
     moves.filter_anew(cluster)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):

@@ -12,29 +12,45 @@ from citadelle.clients.confined import owned
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Machine
-from citadelle.operate import containers, journal
+from citadelle.operate import journal
 
 
 def down(cluster: Cluster) -> None:
     """Stop and remove containers and networks; the volumes stay.
 
+    They are found by their labels, not by Compose's file: any release may have made them.
+
     Raises:
         CitadelleError: during a takeover: containers made anew would restart the lost site.
     """
     journal.refuse(cluster.home, "Arrêter")
-    present = containers.inspected(cluster)
-    if not cluster.home.compose_env.is_file() and not present:
-        return
-    compose.ensure(cluster)
+    present = services(cluster)
     # Delay lines (`invoke wan`) are not compose's: they would outlive the networks that they slow.
     if lines := owned(cluster, "container", line=None):
         engine.docker("rm", "--force", *lines)
     # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
-    running = [node for node in cluster.pg if node in present]
-    if running:
-        services = map(cluster.topology.service, running)
-        compose.run(cluster, "stop", *services)
-    compose.run(cluster, "down")
+    postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
+    # A pod's network last.
+    inside = [name for name in present if not name.endswith("-net")]
+    for names in filter(None, (postgres, inside, present)):
+        engine.docker("stop", *names, seconds=compose.SECONDS)
+    if present:
+        engine.docker("rm", *present, seconds=compose.SECONDS)
+    networks = owned(cluster, "network")
+    # One that another container has joined stays, as with `docker compose down`.
+    found = zip(networks, engine.inspect("network", *networks), strict=True)
+    if unused := [name for name, network in found if not network["Containers"]]:
+        engine.docker("network", "rm", *unused)
+
+
+def services(cluster: Cluster) -> list[str]:
+    """Return the cluster's long-lived containers: no restored copy, no operator's command."""
+    names = owned(cluster, "container")
+    return [
+        name
+        for name, found in zip(names, engine.inspect("container", *names), strict=True)
+        if found["Config"]["Labels"].get("com.docker.compose.oneoff") == "False"
+    ]
 
 
 def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:

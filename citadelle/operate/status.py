@@ -172,6 +172,8 @@ class Status:
             "unstarted": self.unstarted,
             "endpoints": endpoints,
             "ca": self.ca,
+            # Constant since the pods replace a dead primary; scripts may still read it.
+            "fencer": {"wanted": False, "running": False},
             "packages_as_of": str(self.packages) if self.packages else None,
             "succession": {
                 "seconds": self.topology.settings.succession_seconds,

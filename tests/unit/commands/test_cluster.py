@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, lifecycle, removal
+from citadelle.operate import lifecycle, removal
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -107,17 +107,3 @@ def test_restart_leaves_the_network(ready: Cluster, asked: list[tuple[str, ...]]
 
     names = [f"citadelle-pg1{part}" for part in ("", "-gw", "-log", "-agent", "-metrics")]
     assert asked == [("restart", "--time=60", *names)]
-
-
-def test_down_without_its_memory(
-    ready: Cluster, asked: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """build/ came back from a backup of its certificates: what runs is stopped all the same."""
-    running = {"pg1": {"State": {"Status": "running"}}}
-    monkeypatch.setattr(containers, "inspected", lambda *_: running)
-    monkeypatch.setattr(engine, "names", lambda *_, **__: [])
-    monkeypatch.setattr("citadelle.deploy.images.tag", lambda *_, **__: "etiquette")
-    removal.down(ready)
-    ready.home.compose_env.unlink()
-
-    assert [argv[-1] for argv in asked] == ["pg1", "down"]

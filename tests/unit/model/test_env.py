@@ -199,13 +199,6 @@ def test_file_open_to_others_is_refused(home: Home) -> None:
         env.complete(home)
 
 
-def test_error_names_the_command(home: Home) -> None:
-    """Who upgrades finds the way in the message itself."""
-    older(home, "POOLING")
-    with pytest.raises(CitadelleError, match=r"POOLING manque \(« invoke env » l'ajoute\)"):
-        env_file.load(home.env_file)
-
-
 # --- What moved to machines.yml ------------------------------------------------------------------
 
 OLD = """
@@ -260,17 +253,6 @@ def test_what_moved_leaves_with_its_comments(home: Home) -> None:
     assert [
         w for w in ("DATACENTERS", "_DC", "FENCER", "ancienne", "Le premier") if w in left
     ] == []
-
-
-def test_older_file_names_the_way(home: Home) -> None:
-    """One line for all of them."""
-    older(home, end="\nFENCER=oui\nPG1_DC=dc1\n")
-    with pytest.raises(CitadelleError) as refused:
-        env_file.load(home.env_file)
-
-    assert str(refused.value) == (
-        ".env : FENCER, PG1_DC : d'une version précédente, « invoke env » s'en charge"
-    )
 
 
 def test_existing_places_are_never_touched(home: Home) -> None:

@@ -1,0 +1,72 @@
+"""Clusters made by the code of earlier releases, taken from git."""
+
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from dotenv import dotenv_values
+
+from citadelle.base.workspace import ROOT, Home
+from citadelle.prove import sandbox
+from tests.operator import change_env, environment
+
+PURPOSE = "compat"
+# A release builds its own images.
+SECONDS = 3600
+
+
+@dataclass(frozen=True)
+class Checkout:
+    """The code of one commit, driving the cluster of a home."""
+
+    path: Path
+    home: Home
+
+    def invoke(self, *task, stdin="", code=0):
+        """Run a task as the operator does; return what it printed, on one line."""
+        done = subprocess.run(
+            [self.path / "bootstrap", "invoke", *task],
+            env=environment(self.home),
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=SECONDS,
+            check=False,
+        )
+        print(done.stdout, done.stderr)
+        assert done.returncode == code, done.stdout + done.stderr
+        assert "Traceback" not in done.stderr
+        return " ".join(done.stdout.split())
+
+
+@pytest.fixture(scope="module")
+def new():
+    """This commit, on a home that is empty at first."""
+    home = sandbox.home(PURPOSE)
+    sandbox.remove(home)
+    shutil.rmtree(home.path, ignore_errors=True)
+    home.path.mkdir(parents=True)
+    yield Checkout(ROOT, home)
+    sandbox.remove(home)
+
+
+@pytest.fixture(scope="module")
+def old(request, new):
+    """The module's ``RELEASE``, its cluster running on that home."""
+    path = ROOT / "build" / "releases" / request.module.RELEASE
+    path.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", path.name])
+    subprocess.run(["tar", "-x", "-C", path], input=archive, check=True)
+    release = Checkout(path, new.home)
+    release.invoke("env")
+    values = sandbox.overrides(PURPOSE)
+    # Format 1 has a variable for each node's port: HAPROXY2_RW_PUBLISHED_PORT.
+    for name in [name for name in values if name.endswith("_PUBLISHED_PORTS")]:
+        for number, port in enumerate(values[name].split(","), 1):
+            values[name.removesuffix("S").replace("_", f"{number}_", 1)] = port
+    known = dotenv_values(new.home.env_file)
+    change_env(new.home, **{name: value for name, value in values.items() if name in known})
+    release.invoke("certs", "up")
+    return release

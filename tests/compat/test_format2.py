@@ -1,0 +1,81 @@
+"""From release d460831, with an extra database, an extension, a backup and a vault."""
+
+import re
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle.base.workspace import Home
+from citadelle.model.cluster import Cluster
+from citadelle.model.variables import Secret
+from citadelle.operate import vault
+from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
+
+RELEASE = "d460831"
+PASSPHRASE = "quatre mots pour un essai\n"
+
+pytestmark = pytest.mark.disruptive
+
+
+def kept(home):
+    """Return the files that a vault holds."""
+    return {name: path.read_bytes() for name, path in vault.contents(home).items()}
+
+
+@pytest.fixture(scope="module")
+def before(old, new):
+    """What the release stored; the cluster is then upgraded."""
+    home = old.home
+    sql(home, WRITE)
+    password = re.search(r"seule fois : (\w+)", old.invoke("db.add", "dossiers"))[1]
+    extra = {"app_database": "dossiers", "app_user": "dossiers", "app_password": Secret(password)}
+    old.invoke("db.extension", "vector", "--base", "dossiers")
+    sql(home, "CREATE TABLE plongements AS SELECT '[3,4]'::ext_vector.vector AS v", **extra)
+    old.invoke("backup")
+    old.invoke("vault.export", f"--to={home.path / 'coffre.age'}", stdin=PASSPHRASE)
+    found = SimpleNamespace(
+        rows=sql(home, READ), extra=extra, moment=now(home), secrets=secrets(home), files=kept(home)
+    )
+    found.said = new.invoke("certs", "up")
+    return found
+
+
+def test_outage_is_announced(before):
+    """Every image is another one."""
+    assert "Coupure du service" in before.said
+
+
+@pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
+def test_rows_are_there(new, before, service):
+    """In both databases, with the same passwords; the extension works."""
+    norm = "SELECT ext_vector.vector_norm(v) FROM plongements"
+
+    assert sql(new.home, READ, service) == before.rows
+    assert sql(new.home, norm, service, **before.extra) == (5,)
+    assert secrets(new.home) == before.secrets
+
+
+def test_old_backup_restores(new, before):
+    """To a moment before the upgrade."""
+    assert restore_table(new, before.moment) == before.rows
+
+
+def test_old_vault_opens(new, before, tmp_path):
+    """On another workstation, byte for byte."""
+    other = replace(new, home=Home(tmp_path))
+    other.invoke("vault.import", str(new.home.path / "coffre.age"), stdin=PASSPHRASE)
+
+    assert [name for name, data in before.files.items() if kept(other.home)[name] != data] == []
+    assert Cluster.load(other.home).settings == Cluster.load(new.home).settings
+
+
+def test_old_audit_log_is_read(new, before):
+    """What was defined before the upgrade."""
+    assert "CREATE TABLE" in new.invoke("trace", "--about", "plongements")
+
+
+def test_nothing_is_left_to_do(new, before):
+    """No second outage, no pending restart."""
+    assert "Coupure" not in new.invoke("certs", "up")
+    new.invoke("switchover", "status")

@@ -1,0 +1,141 @@
+"""What was written against a release keeps working: commands, JSON keys, and its ``.env``."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import yaml
+from nox import registry
+
+import noxfile  # noqa: F401  # registers its sessions
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients.etcd import Member
+from citadelle.model import env, env_file, migration
+from citadelle.model.cluster import Cluster
+from tasks import namespace
+from tests.operator import change_env, invoke
+from tests.unit.operate.test_status import replica, seen
+
+RELEASES = {
+    path.stem: yaml.safe_load(path.read_text(encoding="utf-8"))
+    for path in sorted(Path(__file__).with_name("releases").glob("*.yml"))
+}
+FORMAT_1, FORMAT_2 = RELEASES["c34f391"], RELEASES["d460831"]
+
+every_release = pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
+
+
+@every_release
+def test_tasks_and_flags(release):
+    """Short flags too: Invoke hands them out in the order of the parameters."""
+    today = {name: task for task in namespace.to_contexts() for name in (task.name, *task.aliases)}
+    assert release["tasks"].keys() - today.keys() == set()
+    changed = []
+    for name, options in release["tasks"].items():
+        flags, positional = today[name].flags, []
+        for long, *others in map(str.split, options):
+            spellings = {long, *others} - {"positional"}
+            changed += [(name, s) for s in spellings if s not in flags or flags[s] != flags[long]]
+            positional += [long] if "positional" in others else []
+        assert [f"--{one.name}" for one in today[name].positional_args] == positional, name
+
+    assert changed == []
+
+
+@every_release
+def test_nox_sessions(release):
+    """Schedulers call them by name."""
+    assert {*release["sessions"]} - registry.get().keys() == set()
+
+
+def keys(value, prefix=""):
+    """Yield the dotted path of every key."""
+    for item in value if isinstance(value, list) else [value]:
+        for name, inner in item.items() if isinstance(item, dict) else ():
+            yield prefix + name
+            yield from keys(inner, f"{prefix}{name}.")
+
+
+@every_release
+def test_status_keys(release):
+    """At any depth."""
+    status = replace(seen(replica()), etcd=[Member("etcd1", True, True)])
+
+    assert {*release["status"]} - {*keys(status.as_json())} == set()
+
+
+def test_fencer_answers(tmp_path):
+    """A systemd unit of c34f391 still calls it."""
+    done = invoke(Home(tmp_path), "fencer")
+
+    assert (done.returncode, "pods" in done.stdout) == (0, True)
+
+
+def home_of(release, path, without=""):
+    """Return a home that a release has deployed, possibly a line of ``.env`` missing."""
+    home = Home(path)
+    lines = [f"{line}\n" for line in release["env"] if not line.startswith(f"{without}=")]
+    home.env_file.touch(0o600)
+    home.env_file.write_text(env.fill("".join(lines), {}))
+    for plane in ("server",) if release is FORMAT_1 else ("server", "backup"):
+        (home.pki / plane).mkdir(parents=True)
+        (home.pki / plane / "ca.crt").touch()
+    if release is not FORMAT_1:
+        env.place(home)
+    return home
+
+
+def test_format_1_means_the_same_before_and_after_its_migration(tmp_path):
+    """Reading it changes no file."""
+    home = home_of(FORMAT_1, tmp_path)
+    change_env(home, PG1_PRIORITY="70", HAPROXY2_RW_PUBLISHED_PORT="6010")
+    text, read = home.env_file.read_text(), Cluster.load(home)
+    assert (home.env_file.read_text(), home.machines.exists()) == (text, False)
+
+    env.complete(home)
+    migrated = Cluster.load(home)
+    drawn = {name.lower(): migrated.settings.secrets()[name] for name in migration.LATER_SECRETS}
+
+    assert read.with_settings(**drawn) == migrated
+    assert read.topology.priority("pg1") == 70
+    assert read.topology.endpoint("rw", "haproxy2").port == 6010
+
+
+@pytest.mark.parametrize("name", ["PG_SETTINGS", "LOG_DAYS", "WATCH_PUBLISHED_PORTS"])
+def test_missing_variable_takes_its_default(tmp_path, name):
+    """Without `invoke env`."""
+    home = home_of(FORMAT_2, tmp_path, without=name)
+    read = Cluster.load(home)
+
+    assert name in env.complete(home)[0]
+    assert read == Cluster.load(home)
+
+
+def test_missing_variable_can_be_changed(tmp_path):
+    """As `invoke db.add` does."""
+    home = home_of(FORMAT_2, tmp_path, without="EXTRA_DATABASES")
+    env.change(home, {"EXTRA_DATABASES": "dossiers"})
+
+    assert Cluster.load(home).settings.extra_databases == ("dossiers",)
+
+
+@pytest.mark.parametrize("name", env_file.NO_DEFAULT)
+def test_secret_in_use_is_never_drawn_again(tmp_path, name):
+    """Nor does the cluster get another name."""
+    home = home_of(FORMAT_2, tmp_path, without=name)
+    text = home.env_file.read_text()
+    for command in (Cluster.load, env.complete):
+        with pytest.raises(CitadelleError, match=f"il manque {name}, "):
+            command(home)
+
+    assert home.env_file.read_text() == text
+
+
+def test_format_1_put_back_over_a_cluster_with_backups(tmp_path):
+    """Another BACKUP_KEY would not open them."""
+    home = home_of(FORMAT_2, tmp_path)
+    home.env_file.write_text(env.fill("\n".join(FORMAT_1["env"]), {}))
+    for command in (Cluster.load, env.complete):
+        with pytest.raises(CitadelleError, match="BACKUP_KEY"):
+            command(home)

@@ -8,6 +8,7 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
+from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
 from citadelle.commands.shared import FAULTS, confirm, current_cluster, on_one_machine, operator
 
@@ -27,7 +28,9 @@ def chaos_list(_c: Context) -> None:
         "all": "Toutes les pannes.",
         "runs": "Nombre d'essais de chacune (médianes au-delà d'un).",
         "duration": "Durée de chaque panne, en secondes ; la sienne sinon.",
+        "fencer": "Sans effet : les pods remplacent eux-mêmes un primaire mort.",
         "yes": "Ne pas demander de confirmation.",
+        "profile": profile_.HELP,
     },
 )
 def chaos_run(  # the command's options
@@ -37,6 +40,8 @@ def chaos_run(  # the command's options
     runs: int = Whole(1),
     duration: float = Number(0.0),
     yes: bool = False,
+    fencer: bool = False,
+    profile: str = profile_.SIMPLE,
 ) -> None:
     """Provoquer des pannes sous charge et dire ce qui a tenu.
 
@@ -47,10 +52,11 @@ def chaos_run(  # the command's options
     with operator():
         faults = command.chosen(fault, everything=all)
         cluster = on_one_machine(current_cluster(), FAULTS)
+        databases = profile_.databases(profile, cluster, "chaos.run")
         asked = f"{quantity(len(faults), 'panne')} sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
-        if not command.play(cluster, faults, runs, duration or None):
+        if not command.play(cluster, faults, runs, duration or None, databases):
             raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
 

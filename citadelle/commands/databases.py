@@ -12,7 +12,7 @@ from citadelle.commands.shared import alone, current_cluster, hidden, operator
 from citadelle.deploy import image_build
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.variables import SQL_NAME
+from citadelle.model.variables import SQL_NAME, WORKLOAD_DATABASES
 from citadelle.operate import accounts, extensions, imports, lifecycle, recreate, workstations
 
 
@@ -24,6 +24,8 @@ def db_add(_c: Context, name: str) -> None:
     """
     with operator("la même commande reprend où elle en était"), alone("db.add"):
         cluster = current_cluster()
+        if name in WORKLOAD_DATABASES:
+            raise CitadelleError(f"« {name} » est réservé à la charge mixte : prenez un autre nom.")
         known = cluster.settings.extra_databases
         if name not in known:
             _refuse_taken(cluster, name)

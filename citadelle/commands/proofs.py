@@ -15,6 +15,7 @@ from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
+from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
 from citadelle.commands.shared import alone, current_cluster, on_one_machine, operator
 from citadelle.prove.stress import plan as stress_plan
@@ -68,6 +69,7 @@ def bench(
         "reconnect": "Une connexion par requête.",
         "lifetime": "Âge auquel le pool du client remplace une connexion (s).",
         "fail_on": "Seuils : gap=3,errors=0,p99=200 (s, nombre, ms).",
+        "profile": profile_.HELP,
     }
 )
 def stress(
@@ -82,6 +84,7 @@ def stress(
     reconnect: bool = False,
     lifetime: float = Number(stress_plan.LIFETIME_SECONDS),
     fail_on: str = "",
+    profile: str = profile_.SIMPLE,
 ) -> None:
     """Charger le cluster et compter chaque écriture acquittée.
 
@@ -103,7 +106,8 @@ def stress(
             lifetime=lifetime,
             fail_on=fail_on,
         )
-        if run.main(current_cluster(), plan):
+        cluster = current_cluster()
+        if run.main(cluster, plan, profile=profile_.databases(profile, cluster, "stress")):
             raise Exit("La charge a échoué (voir ci-dessus).", code=1)
 
 

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from citadelle.model.settings import KINDS, Settings
-from citadelle.model.variables import READER, SECOND
+from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
 
 # What follows a database's name at PgBouncer: read/write, read only, one session for each client.
 SHOWN = ("", "_ro", "_session")
@@ -116,7 +116,7 @@ def _databases_are_apart(s: Settings) -> Iterator[str]:
         yield f"« {name} » est le nom d'un autre compte d'une base (« invoke db.password »)"
     shown = Counter(f"{name}{suffix}" for name in (s.app_database, *more) for suffix in SHOWN)
     for name in dict.fromkeys(more):
-        ours = name in users or name.startswith("citadelle_")
+        ours = name in users or (name.startswith("citadelle_") and name not in WORKLOAD_DATABASES)
         if ours or any(shown[f"{name}{suffix}"] > 1 for suffix in SHOWN):
             yield f"EXTRA_DATABASES : « {name} » est déjà le nom d'un rôle ou d'une base"
 

@@ -33,6 +33,8 @@ TAKEN_DATABASES = hba.KEYWORDS | {"postgres", "template0", "template1", "pgbounc
 # What two more accounts of an application have after its role's name: one that may do the same,
 # one that only reads.
 SECOND, READER = "_bis", "_lecture"
+# Added and dropped by the mixed workload; no application may have a name with this prefix.
+WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
 # Debian Policy, 5.6.7, after « postgresql-17- ».
 PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]{0,60}[a-z0-9])?")
 # The order of bytes, or a language and its variants (BCP 47), as ICU takes them.

@@ -14,6 +14,7 @@ from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault
 from citadelle.prove.chaos.outcome import Outcome
 from citadelle.prove.chaos.run import campaign
+from citadelle.prove.mixed.databases import SIMPLE, Profile
 
 
 def chosen(names: str, *, everything: bool) -> tuple[Fault, ...]:
@@ -28,7 +29,13 @@ def chosen(names: str, *, everything: bool) -> tuple[Fault, ...]:
     return FAULTS if everything else named(*(wanted or SHORT))
 
 
-def play(cluster: Cluster, faults: Sequence[Fault], runs: int, hold: float | None) -> bool:
+def play(
+    cluster: Cluster,
+    faults: Sequence[Fault],
+    runs: int,
+    hold: float | None,
+    profile: Profile = SIMPLE,
+) -> bool:
     """Play the faults, ``runs`` times over; return whether all were survived.
 
     The report holds what was seen so far even when a fault ends the whole.
@@ -44,7 +51,7 @@ def play(cluster: Cluster, faults: Sequence[Fault], runs: int, hold: float | Non
             console.print(f"    [red]✘[/] {plain(problem)}")
 
     try:
-        campaign(cluster, [*faults] * runs, seen, hold)
+        campaign(cluster, [*faults] * runs, seen, hold, profile)
     finally:
         if outcomes:
             report.show(outcomes)

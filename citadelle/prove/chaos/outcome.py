@@ -12,6 +12,7 @@ from typing import Any
 from citadelle.base.numbers import decimal, quantity
 from citadelle.prove.chaos.fault import Fault
 from citadelle.prove.chaos.judge import Answer, Judge
+from citadelle.prove.mixed.report import MixedReport
 from citadelle.prove.stress.result import Result
 from citadelle.prove.stress.verdict import Verdict
 
@@ -139,6 +140,7 @@ class Outcome:
     old_primary: str = ""
     succession_seconds: float | None = None
     alerts: Mapping[str, float] = field(default_factory=dict)
+    mixed: MixedReport | None = None
 
     def lost(self) -> list[str]:
         """Return what became of acknowledged writes, if anything."""
@@ -207,7 +209,8 @@ class Outcome:
 
     def failures(self) -> list[str]:
         """Return what must not happen in any run, whatever the medians say."""
-        return [*self.lost(), *self.dual(), *self.effect(), *self.incidents]
+        mixed = self.mixed.problems(may_lose=not self.fault.loses_nothing) if self.mixed else []
+        return [*self.lost(), *self.dual(), *self.effect(), *self.incidents, *mixed]
 
     def problems(self) -> list[str]:
         """Return all that is not as it should be; empty when the fault was survived."""

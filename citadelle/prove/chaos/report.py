@@ -51,6 +51,9 @@ def table(found: Sequence[Line]) -> Table:
 def show(outcomes: Sequence[Outcome]) -> None:
     """Print the table, then what went wrong, fault by fault."""
     found = lines(outcomes)
+    for run in outcomes:
+        if run.mixed:
+            run.mixed.show(f"Charge mixte : {run.fault.name}")
     console.print(table(found))
     for line in found:
         for problem in line.problems:
@@ -95,6 +98,7 @@ def as_html(topology: Topology, outcomes: Sequence[Outcome]) -> str:
         "prove/templates/chaos.html.j2",
         head,
         lines=found,
+        runs=outcomes,
         headlines=headlines(found),
         chart=chart.draw(found),
         size=chart,

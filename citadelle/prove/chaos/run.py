@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -25,6 +25,8 @@ from citadelle.prove.chaos.judge import Answer, Judge
 from citadelle.prove.chaos.loads import Loads, loading
 from citadelle.prove.chaos.outcome import Outcome
 from citadelle.prove.chaos.watch import watching
+from citadelle.prove.mixed.databases import SIMPLE, Databases, Profile
+from citadelle.prove.mixed.workload import Workload, beside
 
 # The cluster is at rest before a fault: whatever the last one left is over.
 READY_SECONDS = 120.0
@@ -54,20 +56,23 @@ class Instruments:
     loading: Callable[[], AbstractContextManager[Loads]]
     succession: Callable[[datetime], float | None]
     alerts: Callable[[datetime], dict[str, float]]
+    workload: Callable[[], AbstractContextManager[Workload | None]] = nullcontext
 
 
-def instruments(cluster: Cluster) -> Instruments:
-    """Return those of a real cluster."""
+def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments:
+    """Return those of a real cluster, under the mixed workload if it has its databases."""
     return Instruments(
-        lambda: problems(cluster),
+        # A report holds back replay: the workload's verdict says whether replicas catch up.
+        lambda: problems(cluster, reads=not mixed),
         lambda: watching(cluster),
         lambda: loading(cluster),
         lambda since: succession(cluster, since),
         lambda since: alerts(cluster, since),
+        lambda: beside(mixed),
     )
 
 
-def problems(cluster: Cluster) -> list[str]:
+def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     """Return what keeps the cluster from full health; empty when every entrance serves too."""
     seen = status.observe(cluster)
     if found := seen.problems():
@@ -75,7 +80,10 @@ def problems(cluster: Cluster) -> list[str]:
     if cluster.settings.succession_seconds and not seen.heirs:
         return ["personne ne surveille encore le primaire"]
     try:
-        connect.round_trip(cluster)
+        if reads:
+            connect.round_trip(cluster)
+        else:
+            connect.write(cluster, "pooled")
     except (psycopg.Error, CitadelleError) as error:
         return [f"une entrée ne sert pas : {' '.join(str(error).split())}"]
     return []
@@ -135,11 +143,12 @@ def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = No
     with tools.watching() as judge:
         with tools.loading() as loads:
             _baseline(judge, loads)
-            struck = datetime.now(UTC)
-            held, during = _suffer(fault, field, loads, judge, incidents, hold)
-            healthy = _recover(fault, tools, incidents)
-            loads.mark("cluster sain" if healthy is not None else "cluster malsain")
-            let_pass(TAIL_SECONDS, "Suite de la charge")
+            with tools.workload() as workload:
+                struck = datetime.now(UTC)
+                held, during = _suffer(fault, field, loads, judge, incidents, hold)
+                healthy = _recover(fault, tools, incidents)
+                loads.mark("cluster sain" if healthy is not None else "cluster malsain")
+                let_pass(TAIL_SECONDS, "Suite de la charge")
         seen = outcome.sight(judge, during)
     return Outcome(
         fault=fault.held(hold, field.cluster.topology),
@@ -155,6 +164,7 @@ def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = No
         foretold=field.foretold,
         old_primary=field.old_primary,
         incidents=tuple(incidents),
+        mixed=workload.report if workload else None,
     )
 
 
@@ -251,6 +261,7 @@ def campaign(
     turns: Sequence[Fault],
     seen: Callable[[Outcome], None],
     hold: float | None = None,
+    profile: Profile = SIMPLE,
 ) -> None:
     """Play one fault after the other and show each outcome to ``seen``.
 
@@ -258,8 +269,9 @@ def campaign(
         CitadelleError: when the cluster does not come back to health between two faults.
     """
     require(cluster.topology)
-    steps, tools = Steps(), instruments(cluster)
-    with terminated_as_interrupted():
+    with terminated_as_interrupted(), profile as mixed:
+        cluster = mixed.cluster if mixed else cluster
+        steps, tools = Steps(), instruments(cluster, mixed)
         for number, fault in enumerate(turns, 1):
             with steps.step(f"{number}/{len(turns)} {fault.title}"):
                 found = once(fault, Field(cluster), tools, hold)

@@ -99,12 +99,13 @@ def lines(outcomes: Iterable[Outcome]) -> list[Line]:
 
 def _line(runs: Sequence[Outcome]) -> Line:
     entrances = [entrance for run in runs for entrance in (run.pooled, run.direct)]
+    mixed = [client for run in runs if run.mixed for client in run.mixed.clients]
     gaps = [run.pooled.gap for run in runs if run.pooled.gap is not None]
     gap, errors = _median(gaps), median(run.pooled.error_count for run in runs)
     return Line(
         fault=runs[0].fault,
         runs=len(runs),
-        lost=sum(e.lost for e in entrances),
+        lost=sum(e.lost for e in entrances) + sum(c.lost or 0 for c in mixed),
         phantom=sum(e.phantom for e in entrances),
         dual=sum(run.watch.dual for run in runs),
         uncompared=sum(not e.compared for e in entrances),

@@ -78,6 +78,8 @@ def show(result: Result) -> None:
     for error in result.errors:
         text = f"{error.stage}, {error.name} × {count(error.count)} : {error.first_message}"
         console.print(f"[yellow]![/] {plain(text)}")
+    if result.mixed:
+        result.mixed.show()
     for problem in result.problems():
         console.print(f"[red]✘[/] {plain(problem)}")
 

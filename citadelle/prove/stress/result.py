@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from citadelle.prove.mixed.report import MixedReport
 from citadelle.prove.stress.plan import THRESHOLDS, LoadPlan
 from citadelle.prove.stress.verdict import Verdict
 
@@ -76,6 +77,7 @@ class Result:
     seconds: tuple[Second, ...]
     marks: tuple[Mark, ...]
     verdict: Verdict
+    mixed: MixedReport | None = None
 
     @property
     def answered(self) -> int:
@@ -106,6 +108,7 @@ class Result:
             if count
         ]
         found += [verdict.problem] if verdict.problem else []
+        found += self.mixed.problems() if self.mixed else []
         found += [] if self.answered else ["aucune requête n'a réussi"]
         return found + [
             problem for name in THRESHOLDS if (problem := self._exceeded(name)) is not None

@@ -12,6 +12,8 @@ from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
+from citadelle.prove.mixed.databases import SIMPLE, Profile
+from citadelle.prove.mixed.workload import beside
 from citadelle.prove.stress import live, report
 from citadelle.prove.stress.ledger import Ledger
 from citadelle.prove.stress.load import Load
@@ -34,8 +36,7 @@ def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator
         CitadelleError: when the cluster takes no write at the start, or the plan's entrance is
             closed to applications.
     """
-    if cluster.settings.pooling == "strict" and plan.path != "pooled":
-        raise CitadelleError("POOLING=strict : seul --path pooled est ouvert aux applications.")
+    _refuse_closed(cluster, plan)
     primary = Primary(cluster)
     primary.prepare()
     load = Load(plan, Ledger(cluster.home.build / "stress", plan.threads))
@@ -51,24 +52,33 @@ def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator
         load.conclude(_verdict(primary, load, erase=erase))
 
 
-def main(cluster: Cluster, plan: LoadPlan, reports: Path = REPORTS) -> int:
+def main(
+    cluster: Cluster, plan: LoadPlan, reports: Path = REPORTS, profile: Profile = SIMPLE
+) -> int:
     """Run, show the run as it goes, write reports/stress.html and .json; return the exit code.
 
     1 when writes are lost or invented, a threshold is exceeded or nothing succeeded. Ctrl-C ends
     the load, not the command: what was seen so far is compared and reported.
     """
     console.print(report.describe(plan))
-    with running(cluster, plan) as load:
+    _refuse_closed(cluster, plan)
+    with profile as databases, beside(databases) as workload, running(cluster, plan) as load:
         try:
             live.follow(load)
         except KeyboardInterrupt:
             load.stop()
             console.print("Interrompu : voici les résultats jusqu'ici.")
         console.print("Comparaison du grand livre au primaire…")
-    report.show(load.result)
-    report.write(load.result, cluster.topology, reports)
+    result = replace(load.result, mixed=workload.report) if workload else load.result
+    report.show(result)
+    report.write(result, cluster.topology, reports)
     console.print(f"Rapport : {reports.name}/stress.html et stress.json")
-    return 1 if load.result.problems() else 0
+    return 1 if result.problems() else 0
+
+
+def _refuse_closed(cluster: Cluster, plan: LoadPlan) -> None:
+    if cluster.settings.pooling == "strict" and plan.path != "pooled":
+        raise CitadelleError("POOLING=strict : seul --path pooled est ouvert aux applications.")
 
 
 def _entrance(cluster: Cluster, load: Load) -> Entrance:

@@ -1,0 +1,29 @@
+"""``--profile``, which `stress` and `chaos.run` share."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from typing import TYPE_CHECKING
+
+from citadelle.base.errors import CitadelleError
+from citadelle.commands.shared import alone
+from citadelle.model.cluster import Cluster
+
+if TYPE_CHECKING:
+    from citadelle.prove.mixed.databases import Databases
+
+SIMPLE, MIXED = "simple", ("mixte", "mixed")
+HELP = "mixte : aussi transactions longues, rapport, LISTEN, chargements (deux bases temporaires)."
+
+
+def databases(
+    profile: str, cluster: Cluster, task: str
+) -> AbstractContextManager[Databases | None]:
+    """Return what provides a profile's databases; nothing is touched until it is entered."""
+    from citadelle.prove.mixed.databases import provisioned
+
+    name = profile.strip().lower()
+    if name not in (SIMPLE, *MIXED):
+        raise CitadelleError(f"--profile : « {profile} » inconnu ({SIMPLE}, {MIXED[0]}).")
+    return nullcontext() if name == SIMPLE else provisioned(cluster, partial(alone, task))

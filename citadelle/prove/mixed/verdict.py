@@ -1,0 +1,116 @@
+"""What must hold after any fault or operation: commits kept, replicas streaming, WAL archived."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import closing
+from datetime import UTC, datetime
+from uuid import UUID
+
+import psycopg
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
+from citadelle.clients import pgbackrest, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.operate import backups, repository
+from citadelle.prove.mixed.databases import BATCHES, Databases
+from citadelle.prove.stress.primary import READ_SECONDS
+from citadelle.prove.stress.session import PatientConnection
+
+# What has not advanced for so long will not without help.
+STALLED_SECONDS = 90.0
+STREAMING = """
+SELECT application_name, coalesce(replay_lsn - '0/0', 0) FROM pg_stat_replication
+WHERE state IN ('streaming', 'catchup');
+"""
+POSITION = "SELECT pg_current_wal_flush_lsn() - '0/0';"
+
+
+def commits(databases: Databases) -> set[UUID]:
+    """Return the transactions that the primary has; CitadelleError when none answers."""
+    found: set[UUID] = set()
+
+    def unread() -> str | None:
+        try:
+            with closing(PatientConnection.connect(**databases.parameters(BATCHES, "rw"))) as rw:
+                # FOR SHARE: refused by a node that is still in recovery, where rows may lack.
+                found.update(key for (key,) in rw.execute("SELECT id FROM commits FOR SHARE"))
+        except psycopg.Error as error:
+            return " ".join(str(error).split())
+        return None
+
+    wait_until(unread, "Lecture des transactions acquittées", READ_SECONDS)
+    return found
+
+
+def replication(cluster: Cluster) -> list[str]:
+    """Return why a replica does not stream, or does not replay all that is written by now."""
+
+    def ask(sql: str) -> str:
+        return postgres.run_sql(cluster.topology, leader, sql)
+
+    def behind() -> str | None:
+        rows = (line.rpartition("|") for line in ask(STREAMING).splitlines())
+        lag = {name: target - int(replayed) for name, _, replayed in rows}
+        late = [
+            f"{node} a {lag[node]} octets à rejouer" if node in lag else f"{node} ne réplique pas"
+            for node in cluster.pg
+            if node != leader and (node not in lag or lag[node] > 0)
+        ]
+        return ", ".join(late) or None
+
+    try:
+        leader = Patroni(cluster).require_leader()
+        target = int(ask(POSITION))
+        _wait_while_advancing(behind, "Réplication")
+    except CitadelleError as error:
+        return [str(error)]
+    return []
+
+
+def gaps(cluster: Cluster) -> list[dict[str, float]]:
+    """Return the gaps of the WAL archive, once all that is written by now should be in it."""
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    segment = postgres.run_sql(topology, leader, backups.SWITCH).split()[-1]
+
+    def waiting() -> str | None:
+        last = postgres.run_sql(topology, leader, backups.LAST).strip()
+        return None if last[8:] >= segment[8:] else f"dernier segment archivé : {last or 'aucun'}"
+
+    _wait_while_advancing(waiting, "Archivage du WAL")
+    # PostgreSQL counts a dropped segment as archived: the gap only shows once another follows it.
+    backups.flush(cluster)
+    return [*pgbackrest.state(topology)["gaps"]]
+
+
+def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
+    """Return the gaps that are not among the ``known`` ones, or why nobody can tell."""
+
+    def shown(seconds: float) -> str:
+        return repository.shown(datetime.fromtimestamp(seconds, UTC), cluster.settings)
+
+    try:
+        found = gaps(cluster)
+    except CitadelleError as error:
+        return [str(error)]
+    return [
+        f"trou dans l'archive du WAL entre le {shown(gap['since'])} et le {shown(gap['until'])}"
+        for gap in found
+        if gap["next"] not in {old["next"] for old in known}
+    ]
+
+
+def _wait_while_advancing(missing: Callable[[], str | None], what: str) -> None:
+    """Wait until nothing is missing; CitadelleError when no new state comes for STALLED_SECONDS."""
+    seen: set[str | None] = set()
+
+    def stalled() -> str | None:
+        if (state := missing()) in seen:
+            return state
+        seen.add(state)
+        return None
+
+    while None not in seen:
+        wait_until(stalled, what, STALLED_SECONDS, "Voir « invoke status ».")

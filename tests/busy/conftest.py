@@ -1,0 +1,34 @@
+"""A cluster in use: the ledger's writes and the mixed workload around any fault or operation."""
+
+import pytest
+
+from citadelle.prove.chaos import report, run
+from citadelle.prove.chaos.fault import Field
+from citadelle.prove.mixed import databases
+from tests.arena import raised
+
+
+@pytest.fixture(scope="session")
+def arena():
+    """One for the session."""
+    with raised("busy") as arena:
+        yield arena
+
+
+@pytest.fixture(scope="module")
+def mixed(arena):
+    """The same with the workload's databases."""
+    with databases.provisioned(arena) as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def under_load(mixed):
+    """Play a fault under the mixed workload; ``failures()`` of its outcome is the verdict."""
+
+    def play(fault):
+        outcome = run.once(fault, Field(mixed.cluster), run.instruments(mixed.cluster, mixed))
+        report.show([outcome])
+        return outcome
+
+    return play

@@ -1,0 +1,61 @@
+"""``--profile mixte`` as an operator runs it."""
+
+import json
+
+import pytest
+
+from citadelle.base.pages import REPORTS
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from tests.busy._operations import succeed
+from tests.operator import change_env, invoke
+
+KINDS = ["transaction", "report", "update", "listen", "bulk"]
+OBJECTS = "SELECT datname FROM pg_database UNION ALL SELECT rolname FROM pg_roles ORDER BY 1"
+
+pytestmark = pytest.mark.disruptive
+
+
+@pytest.fixture(autouse=True)
+def nothing_is_left(arena):
+    """No database, no role, no line of ``.env``."""
+
+    def state():
+        objects = postgres.run_sql(arena.topology, Patroni(arena).require_leader(), OBJECTS)
+        return objects, hash(arena.home.env_file.read_text())
+
+    before = state()
+    yield
+    assert state() == before
+
+
+def test_stress(arena):
+    """Each kind of client is in the three reports."""
+    said = succeed(arena, "stress", "--profile", "Mixte", "--duration", "3", "--rate", "50")
+    found = json.loads((REPORTS / "stress.json").read_text())["mixed"]
+
+    assert [client["name"] for client in found["clients"]] == KINDS
+    assert (found["replication"], found["archive"]) == ([], [])
+    for client in found["clients"]:
+        assert client["title"] in said
+        assert client["title"] in (REPORTS / "stress.html").read_text()
+
+
+@pytest.mark.slow
+def test_chaos(arena):
+    """A fault without a target in seconds."""
+    succeed(arena, "chaos.run", "--profile", "mixte", "--fault", "primaire-saccade", "--yes")
+    (run,) = json.loads((REPORTS / "chaos.json").read_text())["runs"]
+
+    assert [client["name"] for client in run["mixed"]["clients"]] == KINDS
+    assert "Session LISTEN" in (REPORTS / "chaos.html").read_text()
+
+
+def test_pending_change_is_not_applied_on_the_way(arena):
+    """Adding the databases delivers files."""
+    change_env(arena.home, PGBOUNCER_MAX_CLIENTS=str(arena.settings.pgbouncer_max_clients - 1))
+    done = invoke(arena.home, "stress", "--profile", "mixte")
+    change_env(arena.home, PGBOUNCER_MAX_CLIENTS=str(arena.settings.pgbouncer_max_clients))
+
+    assert done.returncode == 2
+    assert "Des changements attendent" in done.stderr

@@ -1,0 +1,48 @@
+"""Each part of the verdict goes red when its promise is broken by hand."""
+
+import psycopg
+import pytest
+
+from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.operate import backups
+from citadelle.prove.mixed import verdict, workload
+from citadelle.prove.mixed.databases import BATCHES
+
+pytestmark = pytest.mark.disruptive
+
+
+def test_lost_commit_and_missing_segment(mixed):
+    """An acknowledged commit is deleted, and a segment taken out of the repository."""
+    cluster = mixed.cluster
+    with workload.running(mixed) as running:
+        bulk = next(client for client in running.clients if client.kind.name == "bulk")
+        with psycopg.connect(**mixed.parameters(BATCHES, "rw")) as connection:
+            connection.execute("DELETE FROM commits WHERE id = %s", [min(bulk.acknowledged.copy())])
+        leader = Patroni(cluster).require_leader()
+        segment = postgres.run_sql(cluster.topology, leader, backups.SWITCH).split()[-1]
+        backups.flush(cluster)
+        delete = ("find", "/var/lib/pgbackrest/archive", "-name", f"{segment}-*", "-delete")
+        engine.execute(pgbackrest.jobs(cluster.topology), *delete)
+    backups.take(cluster, "incr", lambda _: None)
+
+    lost, gap = running.report.problems()
+    assert lost == "Chargements en masse : commits acquittés perdus : 1"
+    assert gap.startswith("trou dans l'archive du WAL")
+
+
+def test_replica_that_streams_and_replays_nothing(mixed, monkeypatch):
+    """Patroni calls it healthy."""
+    cluster = mixed.cluster
+    node = next(node for node in cluster.pg if cluster.topology.is_remote(node))
+    postgres.run_sql(cluster.topology, node, "SELECT pg_wal_replay_pause()")
+    try:
+        backups.flush(cluster)
+        with monkeypatch.context() as impatient:
+            impatient.setattr(verdict, "STALLED_SECONDS", 2)
+            (problem,) = verdict.replication(cluster)
+    finally:
+        postgres.run_sql(cluster.topology, node, "SELECT pg_wal_replay_resume()")
+
+    assert f"{node} a " in problem
+    assert verdict.replication(cluster) == []

@@ -41,7 +41,7 @@ def lint(session: nox.Session) -> None:
 
 @nox.session(tags=["static"])
 def types(session: nox.Session) -> None:
-    """Types : mypy strict sur le paquet, les tâches et les tests."""
+    """Types : mypy strict sur les sources, celles des images comprises."""
     _python(session, "mypy")
 
 
@@ -129,6 +129,18 @@ def current(session: nox.Session) -> None:
     _layer(session, "current")
 
 
+@nox.session(default=False, tags=["cluster"])
+def busy(session: nox.Session) -> None:
+    """Sous charge mixte, sur un cluster à part : failover, roll, PITR, perte d'un centre."""
+    _layer(session, "busy", "-m", "not slow", "--durations=8")
+
+
+@nox.session(default=False, tags=["cluster"])
+def compat(session: nox.Session) -> None:
+    """Mise à niveau : un cluster de chaque version publiée passe à ce commit."""
+    _layer(session, "compat")
+
+
 @nox.session(default=False)
 def airgap_rpms(session: nox.Session) -> None:
     """RPM, roues, paquets Debian, images, bundle : vrais paquets faits sur place."""
@@ -155,5 +167,5 @@ def lifecycle(session: nox.Session) -> None:
 
 @nox.session(default=False)
 def verify(session: nox.Session) -> None:
-    """Le cœur de tout en 8 min ; « -- --complet » : tout. Rapport dans reports/."""
+    """Le cœur de tout ; « -- --ci » : aussi restauration, PRA, bundle ; « -- --complet » : tout."""
     _python(session, "citadelle.prove.verify", *session.posargs)

@@ -7,7 +7,6 @@ beside whatever runs, and removes it afterwards. Goes on past a failing stage.
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 import time
@@ -22,40 +21,17 @@ from citadelle.base import pages, progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
-from citadelle.base.progress import console
+from citadelle.base.progress import console, plain
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
 from citadelle.operate import containers, lifecycle
-from citadelle.prove import sandbox
+from citadelle.prove import sandbox, selection
+from citadelle.prove.selection import STAGES, WITHOUT_TESTS, Selection
 
-# Nox sessions, in the order of the report; only tests count in its last line.
-STATIC = ("lint", "types", "unit")
-# The last ones bring up clusters of their own, once the one of the others is gone.
-APART = ("attacks", "lifecycle", "machines")
-CLUSTER = (
-    "etcd",
-    "patroni",
-    "haproxy",
-    "pgbouncer",
-    "e2e",
-    "clients",
-    "watch",
-    "security",
-    "chaos",
-    "multidc",
-    "backup",
-    "current",
-    *APART,
-)
-WITHOUT_TESTS = ("lint", "types")
-# Of these, the short verification runs the tests marked `essential`; of the others, all or none.
-PARTLY = ("clients", "watch", "security", "chaos")
-SHORT = (*STATIC, "etcd", "patroni", "haproxy", "pgbouncer", "e2e", *PARTLY)
-COMPLETE = "--complet"
-# On two cores, images present, in minutes: what is said before it starts.
-USUAL_MINUTES = {False: 8, True: 75}
+# Of each failure, so many lines are repeated at the end; the report has all of it.
+FAILURE_LINES = 25
 
 
 @dataclass(frozen=True)
@@ -71,54 +47,33 @@ class Stage:
 
 
 def main(argv: list[str]) -> int:
-    """Run the stages named in ``argv``, the short set or all; return 1 when anything failed."""
-    complete = COMPLETE in argv
-    named = [name for name in argv if name != COMPLETE]
-    if unknown := set(named) - {*STATIC, *CLUSTER}:
-        known = ", ".join((COMPLETE, *STATIC, *CLUSTER))
-        console.print(f"Étape inconnue : {', '.join(sorted(unknown))} (connues : {known}).")
+    """Run the stages that ``argv`` selects; return 1 when anything failed."""
+    try:
+        wanted = selection.select(argv)
+    except CitadelleError as error:
+        console.print(plain(str(error)))
         return 2
-    wanted = named or ((*STATIC, *CLUSTER) if complete else SHORT)
-    if not named:
-        _announce(complete=complete)
-    if not named and complete and not _makes_machines():
-        wanted = [name for name in wanted if name != "machines"]
-        console.print("Sans l'étape machines : elle demande root et openssh-server.")
-    options = () if complete or named else ("-m", "essential and not slow")
-    stages = [_run(name, {}) for name in STATIC if name in wanted]
-    on_one = [name for name in CLUSTER if name in wanted and name not in APART]
-    stages += _cluster_stages(on_one, options)
-    stages += [_run(name, {}) for name in APART if name in wanted]
+    console.print(f"Étapes : {', '.join(wanted.markers)}.")
+    stages = [_run(name, {}, wanted) for name in wanted.static]
+    stages += _cluster_stages(wanted)
+    stages += [_run(name, {}, wanted) for name in wanted.apart]
+    for name, reason in wanted.impossible.items():
+        console.print(f"[yellow]⚠[/] Sans l'étape {name} : elle demande {reason}.")
     _report(stages)
     return 1 if any(stage.problem for stage in stages) else 0
 
 
-def _makes_machines() -> bool:
-    """Tell whether several machines can be made here: namespaces, each with an SSH server."""
-    return os.geteuid() == 0 and shutil.which("sshd") is not None
-
-
-def _announce(*, complete: bool) -> None:
-    """Say how long it takes, and what else there is."""
-    name, other = ("complète", "courte") if complete else ("courte", "complète")
-    how = "sans argument" if complete else f"« -- {COMPLETE} »"
-    console.print(
-        f"Vérification {name} : environ {USUAL_MINUTES[complete]} minutes sur deux cœurs "
-        f"({other}, {USUAL_MINUTES[not complete]} minutes : {how})."
-    )
-
-
-def _cluster_stages(names: list[str], partly: tuple[str, ...] = ()) -> list[Stage]:
-    """Run the stages that look at one cluster; ``partly`` selects the tests of those in PARTLY."""
-    if not names:
+def _cluster_stages(wanted: Selection) -> list[Stage]:
+    """Run the stages that share one cluster."""
+    if not wanted.shared:
         return []
     stages: list[Stage] = []
     start = time.monotonic()
     try:
         with _cluster() as environment:
             stages.append(Stage("cluster", time.monotonic() - start))
-            for name in names:
-                stages.append(_run(name, environment, *(partly if name in PARTLY else ())))
+            for name in wanted.shared:
+                stages.append(_run(name, environment, wanted))
             start = time.monotonic()  # only the removal is left: what the stages showed stays
     except CitadelleError as error:
         console.print(f"[red]✘[/] {error}")
@@ -158,14 +113,16 @@ def _running(place: Home) -> bool:
     return True
 
 
-def _run(name: str, environment: dict[str, str], *options: str) -> Stage:
+def _run(name: str, environment: dict[str, str], wanted: Selection) -> Stage:
     console.rule(name)
     start = time.monotonic()
     argv = [sys.executable, "-m", "nox", "--session", name]
     junit = _junit(name)
     if name not in WITHOUT_TESTS:
         junit.unlink(missing_ok=True)
-        argv += ["--", f"--junitxml={junit}", *options]
+        argv += ["--", f"--junitxml={junit}"]
+        if (marker := wanted.markers[name]) is not None:
+            argv += ["-m", marker]
     code = subprocess.run(  # our own interpreter and session names
         argv, cwd=ROOT, env={**os.environ, **environment}, check=False
     ).returncode
@@ -201,16 +158,20 @@ def _report(stages: list[Stage]) -> None:
     numbers = ("Réussis", "Échoués", "Sautés", "Durée (s)")
     grid = progress.table("Vérification", "Étape", "Résultat", *numbers, numbers=numbers)
     for s in stages:
-        verdict = f"[red]✘ {s.problem}[/]" if s.problem else "[green]✔[/]"
+        verdict = f"[red]✘ {plain(s.problem)}[/]" if s.problem else "[green]✔[/]"
         counts = (str(s.passed), str(s.failed), str(s.skipped))
         grid.add_row(s.name, verdict, *counts, f"{s.seconds:.0f}")
     console.print(grid)
     _write(stages)
-    broken = sum(1 for s in stages if s.problem and not s.failed)
-    passed = sum(s.passed for s in stages) + sum(not s.problem for s in stages if not s.passed)
-    failed = sum(s.failed for s in stages) + broken
-    console.print(f"Rapport : {(REPORTS / 'verify.html').relative_to(ROOT)}")
-    console.print(f"{passed} passed, {failed} failed")
+    total = duration(sum(s.seconds for s in stages))
+    console.print(f"Durée : {total}. Rapport : {(REPORTS / 'verify.html').relative_to(ROOT)}")
+    for name, text in _failures(stages):
+        said = [line for line in text.splitlines() if line.startswith("E ")] or text.splitlines()
+        console.print(f"[red]✘[/] {plain(name)}", soft_wrap=True)
+        console.print(plain("\n".join(said[-FAILURE_LINES:])), soft_wrap=True)
+    for s in (s for s in stages if s.problem):
+        console.print(f"[red]✘[/] Étape {s.name} : {plain(s.problem)}", soft_wrap=True)
+    console.print(f"{sum(s.passed for s in stages)} passed, {sum(s.failed for s in stages)} failed")
 
 
 def _write(stages: list[Stage]) -> None:
@@ -232,7 +193,7 @@ def _write(stages: list[Stage]) -> None:
 
 def _failures(stages: list[Stage]) -> Iterator[tuple[str, str]]:
     """Yield each failed test of these stages and what pytest said; other runs left files too."""
-    ran = [stage.name for stage in stages if stage.name in {*STATIC, *CLUSTER} - {*WITHOUT_TESTS}]
+    ran = [stage.name for stage in stages if stage.name in {*STAGES} - {*WITHOUT_TESTS}]
     for junit in (path for name in ran if (path := _junit(name)).is_file()):
         for case in ElementTree.parse(junit).getroot().iter("testcase"):  # noqa: S314  # our own
             for kind in ("failure", "error"):

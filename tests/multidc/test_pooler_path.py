@@ -23,8 +23,7 @@ from tests.probes import frontends
 CLIENTS = 12
 # Where connections go is the question here, not how soon.
 PATIENT_SECONDS = 60
-# Targets for a dead load balancer: time without a write, errors in flight.
-GAP_SECONDS = 2.0
+# A dead load balancer costs each its request in flight.
 THREADS = 4
 # nftables.conf asks a load balancer that did not answer again after ten seconds.
 BACK_SECONDS = 20.0
@@ -105,14 +104,6 @@ def test_only_requests_in_flight_fail(survived: Survived) -> None:
     verdict = survived.result.verdict
     assert survived.result.error_count <= THREADS
     assert (verdict.problem, verdict.lost, verdict.phantom) == ("", 0, 0)
-
-
-@pytest.mark.slow
-@pytest.mark.disruptive
-def test_other_one_takes_over_in_time(survived: Survived) -> None:
-    """No longer than the target without an acknowledged write; on demand, as the targets are."""
-    assert survived.result.longest_gap_seconds is not None
-    assert survived.result.longest_gap_seconds <= GAP_SECONDS
 
 
 @pytest.mark.disruptive

@@ -100,6 +100,22 @@ def sql(machine: Machine, query: str) -> str:
     return done.stdout.strip()
 
 
+def test_backups_and_monitoring(machine, running):
+    """A dropped table comes back from a backup; Prometheus reads every source."""
+    sql(machine, "CREATE TABLE saved AS SELECT 7 AS answer")
+    for command in (("invoke", "backup"), ("invoke", "backup.check"), ("nox", "-s", "watch")):
+        options = ("--", "-k", "test_sources") if command[0] == "nox" else ()
+        done = machine.run("./bootstrap", *command, *options, cwd=TARGET)
+        assert done.returncode == 0, done.stdout
+    now = "SELECT to_char(now() AT TIME ZONE 'Europe/Paris', 'YYYY-MM-DD HH24:MI:SS')"
+    restore = ("restore", "--aside", "--table", "public.saved", "--to", sql(machine, now))
+    sql(machine, "DROP TABLE saved")
+    done = machine.run("./bootstrap", "invoke", *restore, cwd=TARGET)
+
+    assert done.returncode == 0, done.stdout
+    assert sql(machine, "SELECT answer FROM saved") == "7"
+
+
 def test_power_cut(machine: Machine, running: str) -> None:
     """All processes of all nodes die at once: the cluster comes back by itself, its data with it.
 

@@ -20,6 +20,7 @@ printf X | dd of=/run/over/bundle/"$1" bs=1 seek=100 conv=notrunc status=none
 """
 
 
+@pytest.mark.essential
 def test_verify(machine: Machine, bundle: Bundle) -> None:
     """By the program that came with it, and nothing but Python."""
     done = machine.run(f"{BUNDLE}/airgap-verify", "--empreinte", bundle.fingerprint)

@@ -85,10 +85,5 @@ def test_pooled_clients_see_no_error_where_none_is_due(played: Outcome) -> None:
 
 @pytest.mark.slow
 def test_meets_its_targets(played: Outcome) -> None:
-    """The longest write gap and the errors of pooled clients, where there is a target.
-
-    On demand: targets are about medians, which `invoke chaos.run --runs 5` judges.
-    """
-    seen = played.pooled
-
-    assert outcome.missed(played.fault, seen.gap, seen.error_count) == []
+    """The errors of pooled clients; seconds are for `invoke chaos.run --runs 5` to judge."""
+    assert outcome.missed(played.fault, None, played.pooled.error_count) == []

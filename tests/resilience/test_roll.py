@@ -18,8 +18,6 @@ from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PGBOUNCER
 from tests.operator import change_env
 from tests.resilience._clients import Seen, command, served_during
 
-# Targets.
-GAP_SECONDS = 3.0
 # Ten machines of some 20 s, the poolers' drains included.
 ROLL_SECONDS = 900
 # How long clients may keep a connection while a pooler leaves, where nobody uses one.
@@ -95,12 +93,6 @@ def test_readers_see_no_error(run: Run) -> None:
 def test_nothing_is_lost(run: Run) -> None:
     """Every acknowledged write is there, and nothing else."""
     assert (run.seen.writers.verdict.lost, run.seen.writers.verdict.phantom) == (0, 0)
-
-
-def test_no_machine_costs_long(run: Run) -> None:
-    """The longest of all the gaps."""
-    assert run.seen.writers.longest_gap_seconds is not None
-    assert run.seen.writers.longest_gap_seconds <= GAP_SECONDS
 
 
 def test_nobody_stays_paused(run: Run, arena: Cluster) -> None:

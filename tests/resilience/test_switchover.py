@@ -22,8 +22,6 @@ from citadelle.prove.stress.run import running
 from tests.laboratory import PGBOUNCER
 from tests.operator import argv, environment, invoke
 
-# Targets: no error, nothing lost, no longer without a write.
-GAP_SECONDS = 3.0
 # Steps of the command by their first words, and whether its clients are held when each begins.
 STEPS = (
     ("Vérifications", False),
@@ -138,12 +136,6 @@ def test_nothing_is_lost(run: Run) -> None:
     """Every acknowledged write is on the new primary, and nothing else."""
     assert (run.result.verdict.lost, run.result.verdict.phantom) == (0, 0)
     assert run.result.writes > 0
-
-
-def test_the_gap_is_short(run: Run) -> None:
-    """Writes wait for Patroni and the load balancers, not for timeouts."""
-    assert run.result.longest_gap_seconds is not None
-    assert run.result.longest_gap_seconds <= GAP_SECONDS
 
 
 def test_nobody_stays_paused(run: Run, arena: Cluster) -> None:

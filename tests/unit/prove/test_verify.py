@@ -6,16 +6,18 @@ import json
 import subprocess
 from collections.abc import Sequence
 from contextlib import nullcontext
+from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+import noxfile
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import Home
+from citadelle.base.workspace import ROOT, Home
 from citadelle.operate import lifecycle
-from citadelle.prove import sandbox, verify
+from citadelle.prove import sandbox, selection, verify
 from citadelle.prove.verify import Stage
 from tests.unit import factory
 
@@ -54,21 +56,53 @@ class Nox:
         return SimpleNamespace(returncode=self.codes.get(name, 0))
 
 
-def test_short_set_runs_the_essential_tests_only(
-    monkeypatch: pytest.MonkeyPatch, reports: Path
-) -> None:
-    """Of the long stages; a stage that is named runs whole."""
+def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
+    """Of the long stages; a stage that is named runs as its session does."""
     nox = Nox()
     monkeypatch.setattr(verify, "_cluster", lambda: nullcontext({}))
-    monkeypatch.setattr(verify, "_makes_machines", lambda: True)
     play(monkeypatch, nox)
-    assert tuple(nox.ran) == verify.SHORT
-    assert nox.essential == [*verify.PARTLY]
-
-    play(monkeypatch, nox, verify.COMPLETE)
     play(monkeypatch, nox, "security")
-    assert nox.ran[len(verify.SHORT) :] == [*verify.STATIC, *verify.CLUSTER, "security"]
-    assert nox.essential == [*verify.PARTLY]
+
+    assert nox.ran == [*selection.SHORT, "security"]
+    assert nox.essential == ["clients", "watch", "security", "chaos"]
+
+
+def test_complete_run_leaves_no_test_out(monkeypatch, reports):
+    """Every folder of tests is run, and no marker excludes any of them."""
+    markers = {}
+
+    def pytest_(*argv):
+        given = [after for before, after in pairwise(argv[2:]) if before == "-m"]
+        markers.setdefault(argv[3], set()).add(given[-1] if given else "")
+
+    def nox(argv, **_):
+        if "--" in argv:
+            session = SimpleNamespace(run=pytest_, posargs=argv[argv.index("--") + 1 :])
+            getattr(noxfile, argv[argv.index("--session") + 1])(session)
+        return SimpleNamespace(returncode=0)
+
+    monkeypatch.setattr(verify, "_cluster", lambda: nullcontext({}))
+    monkeypatch.setattr(selection, "_impossible", dict)
+    monkeypatch.setattr(subprocess, "run", nox)
+    verify.main(["--complet"])
+    folders = {"/".join(p.relative_to(ROOT).parts[:2]) for p in ROOT.glob("tests/**/test_*.py")}
+
+    assert markers == {folder: {""} for folder in folders} | {
+        "tests/security": {"disruptive", "not disruptive"}
+    }
+
+
+def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, capsys):
+    """A stage without tests counts for none, passed or failed."""
+    play(monkeypatch, Nox({"unit": 1, "types": 1}, unit=failing("a[/b]")), "lint", "types", "unit")
+
+    assert capsys.readouterr().out.splitlines()[-5:] == [
+        "✘ c.a[/b]",
+        "pourquoi a[/b]",
+        "✘ Étape types : code 1",
+        "✘ Étape unit : code 1",
+        "0 passed, 1 failed",
+    ]
 
 
 def play(monkeypatch: pytest.MonkeyPatch, nox: Nox, *names: str) -> int:

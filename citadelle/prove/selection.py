@@ -1,0 +1,80 @@
+"""Which Nox sessions a verification runs, which of their tests, and on which cluster."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT
+
+CI, COMPLETE = "--ci", "--complet"
+WITHOUT_TESTS = ("lint", "types")
+STATIC = (*WITHOUT_TESTS, "unit")
+LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
+# They leave the cluster as it is.
+HARMLESS = (*LAYERS, "clients", "watch", "security")
+# They share it if it was made for the tests; in the complete run, each starts from a new one.
+DISRUPTIVE = ("chaos", "busy", "multidc", "backup", "current")
+# They bring up their own, once the shared one is gone.
+APART = ("attacks", "lifecycle", "compat", "machines", "airgap_rpms", "airgap")
+STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
+
+# By stage, pytest's -m; None leaves it to the session.
+Markers = Mapping[str, str | None]
+ESSENTIAL = "essential and not slow"
+SHORT: Markers = {
+    **dict.fromkeys((*STATIC, *LAYERS)),
+    **dict.fromkeys(("clients", "watch", "security", "chaos"), ESSENTIAL),
+}
+LEVELS: Mapping[str, Markers] = {
+    CI: {**SHORT, "busy": None, "airgap": ESSENTIAL},
+    # These two sessions are the two halves of one folder.
+    COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
+}
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The stages of one run; ``impossible`` has what this machine lacks for those left out."""
+
+    markers: Markers
+    static: Sequence[str]
+    shared: Sequence[str]
+    apart: Sequence[str]
+    impossible: Mapping[str, str]
+
+
+def select(argv: Sequence[str]) -> Selection:
+    """Return what a command line asks for: a level, some stages, or some stages of a level."""
+    if unknown := sorted({*argv} - {*LEVELS, *STAGES}):
+        known = ", ".join((*LEVELS, *STAGES))
+        raise CitadelleError(f"Étape inconnue : {', '.join(unknown)} (connues : {known}).")
+    if CI in argv and COMPLETE in argv:
+        raise CitadelleError(f"{CI} ou {COMPLETE}, pas les deux.")
+    named = [name for name in STAGES if name in argv]
+    level = next((LEVELS[word] for word in argv if word in LEVELS), {} if named else SHORT)
+    impossible = _impossible() if COMPLETE in argv and not named else {}
+    markers = {name: level.get(name) for name in named or level if name not in impossible}
+    shared = HARMLESS if COMPLETE in argv else (*HARMLESS, *DISRUPTIVE)
+    return Selection(
+        markers,
+        static=[name for name in markers if name in STATIC],
+        shared=[name for name in markers if name in shared],
+        apart=[name for name in markers if name not in (*STATIC, *shared)],
+        impossible=impossible,
+    )
+
+
+def _impossible() -> dict[str, str]:
+    """Return the stages that cannot run here, as from an installed bundle, and what they need."""
+    root, git = os.geteuid() == 0, (ROOT / ".git").exists()
+    needs = {
+        "compat": (git, "un clone git"),
+        "machines": (root and shutil.which("sshd"), "root et openssh-server"),
+        "airgap_rpms": (git and shutil.which("dpkg-scanpackages"), "un clone git et dpkg-dev"),
+        "airgap": (root and git, "root et un clone git"),
+    }
+    return {name: what for name, (present, what) in needs.items() if not present}

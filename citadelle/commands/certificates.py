@@ -13,7 +13,7 @@ from citadelle.base.workspace import home
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, complete_env, current_cluster, operator, warn
 from citadelle.deploy import services
-from citadelle.model import env, rules_places
+from citadelle.model import env, env_file, rules_places
 from citadelle.operate import show
 
 
@@ -23,6 +23,8 @@ def certs(_c: Context, detail: bool = False) -> None:
     with operator(), alone("certs"):
         if env.create(home()):
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
+        if env_file.outdated(home().env_file)[1]:
+            current_cluster()  # if it is refused, the earlier release can still read it
         if env.place(home()):
             console.print("machines.yml créé : tout sur cette machine.")
         if env.needs_migration(home()):

@@ -20,7 +20,7 @@ from citadelle.base.workspace import home
 from citadelle.clients import engine
 from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
 from citadelle.deploy import image_build, images, services
-from citadelle.model import env, env_file, rules_places
+from citadelle.model import env, rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.operate import doctor as doctor_
 from citadelle.operate import (
@@ -81,9 +81,6 @@ def up(_c: Context) -> None:
         cluster = current_cluster()
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn([*rules_places.warned(cluster.topology), *ends])
-        pki.require(cluster)
-        if missing := env_file.outdated(cluster.home.env_file)[0]:
-            warn([f".env : valeur par défaut pour {', '.join(missing)} (« invoke env » l'écrit)."])
         if new := nodes.joining(cluster):
             with operator(JOINING):
                 steps = nodes.add(cluster, new)

@@ -93,12 +93,13 @@ def complete(home: Home) -> tuple[list[str], list[str]]:
     env_file.refuse_lost(home.env_file, missing)
     place(home)
     text, before = home.env_file.read_text(encoding="utf-8"), home.env_file.stat()
-    renewed = migration.renewed(dotenv_values(home.env_file, interpolate=False)) if retired else []
+    values = {k: v or "" for k, v in dotenv_values(home.env_file, interpolate=False).items()}
+    renewed = migration.renewed(values) if retired else []
     missing += renewed
     text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
     if missing:
         example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
-        text += ADDED + fill(example, migration.ports(retired))
+        text += ADDED + fill(example, env_file.with_defaults(values))
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
     return missing, list(retired)

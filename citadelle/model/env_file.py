@@ -14,6 +14,7 @@ from dotenv.parser import parse_stream
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.model import migration
+from citadelle.model.credentials import CREDENTIALS, KEPT
 from citadelle.model.rules import RULES
 from citadelle.model.settings import FIELDS, KINDS, Settings
 
@@ -51,17 +52,20 @@ def defaults() -> dict[str, str]:
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
     """Return the variables of any release as today's, with the defaults of those that lack."""
     known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
-    return known | migration.translated(values)
+    given = migration.translated(values)
+    return known | migration.fitted(known | given) | given
 
 
 def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
     """Raise CitadelleError for a missing variable without a default that a cluster may use."""
     home = Home(env_file.parent)
     if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
+        replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - KEPT.keys()
+        other = ", ou écrivez vous-même une nouvelle valeur" if replaceable else ""
         raise CitadelleError(
             f".env : il manque {', '.join(lost)}, que le cluster utilise déjà ; rien n'est "
             "régénéré. Reprenez la ligne d'une copie de .env ou du coffre (« invoke vault.import "
-            "FICHIER » dans un clone neuf), ou écrivez vous-même une nouvelle valeur."
+            f"FICHIER » dans un clone neuf){other}."
         )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from citadelle.base.workspace import Home
 from citadelle.model.endpoints import PUBLISHED
+from citadelle.model.rules import BESIDE_MB, SESSION_MB
 
 # There were two load balancers and two poolers, each with variables of its own.
 NUMBERS = (1, 2)
@@ -28,6 +29,25 @@ def translated(values: Mapping[str, str]) -> dict[str, str]:
     old = retired(values)
     gone = {*old, *(renewed(values) if old else ())}
     return ports(old) | {name: value for name, value in values.items() if name not in gone}
+
+
+def fitted(values: Mapping[str, str]) -> dict[str, str]:
+    """Return other defaults for later variables, where older choices contradict the usual."""
+
+    def number(name: str) -> int:
+        # What is no number is refused with its name, afterwards.
+        return int(values[name]) if values[name].strip().isdecimal() else 0
+
+    found = {}
+    memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
+    if memory > number("PG_MEMORY_MB"):
+        found["PG_MEMORY_MB"] = str(memory)
+    if (pool := number("PGBOUNCER_POOL_SIZE")) <= number("PGBOUNCER_SESSIONS"):
+        found["PGBOUNCER_SESSIONS"] = str(max(1, pool // 4))
+    users = [value for name, value in values.items() if name.endswith("_USER")]
+    if users.count(values["WATCH_USER"]) > 1:
+        found["WATCH_USER"] = f"{values['WATCH_USER']}_web"
+    return found
 
 
 def in_use(home: Home, variable: str) -> bool:

@@ -31,7 +31,7 @@ READS = "Citadelle : compte de lecture"
 def ensure(topology: Topology, leader: str) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
-    return _ensure_schema(topology, leader) or changed
+    return ensure_schema(topology, leader) or changed
 
 
 def ensure_roles(
@@ -144,7 +144,8 @@ def verifies(stored: str, password: str) -> bool:
     return hmac.compare_digest(hashlib.sha256(client_key).digest(), stored_key)
 
 
-def _ensure_schema(topology: Topology, leader: str) -> bool:
+def ensure_schema(topology: Topology, leader: str) -> bool:
+    """Create databases and grants, and change no password; return whether anything was written."""
     s = topology.settings
     name = "postgresql/schema.sql.j2"
     digest = hashlib.sha256(render.template(name, s=s, digest="").encode()).hexdigest()

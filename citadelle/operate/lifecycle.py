@@ -13,6 +13,7 @@ from citadelle.base.progress import Steps, console, wait_until
 from citadelle.clients import connect, engine, etcd, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery, image_build, images, render, validate
+from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
@@ -85,7 +86,7 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
     outage.announce(cluster)
-    install(cluster, steps)
+    install(cluster, steps, may_stop=True)
     with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
         start(cluster, *_before_patroni(cluster.topology))
     with steps.step("Quorum d'etcd, authentification"):
@@ -133,7 +134,7 @@ def create(cluster: Cluster) -> Steps:
     return steps
 
 
-def install(cluster: Cluster, steps: Steps) -> None:
+def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     """Bring images and delivered files up to date, but for PostgreSQL's: `install_postgres`.
 
     What HAProxy refuses is delivered to nobody: a container that restarts by itself would read
@@ -142,6 +143,8 @@ def install(cluster: Cluster, steps: Steps) -> None:
     with steps.step("Vérifications"):
         preflight.check(cluster)
         workstations.refuse_older(cluster)
+    if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
+        console.print(f"[yellow]⚠[/] .env : valeur par défaut pour {missing} (« invoke env »).")
     workstations.take_images(cluster, steps)
     image_build.build(cluster, steps)
     image_build.send(cluster, steps)
@@ -157,7 +160,8 @@ def install(cluster: Cluster, steps: Steps) -> None:
     ):
         with steps.step("etcd : nouveau port des membres"):
             moves.move_peers(old, cluster)
-    outage.renumber_networks(cluster, steps)
+    if may_stop:
+        outage.renumber_networks(cluster, steps)
     moves.filter_anew(cluster)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):

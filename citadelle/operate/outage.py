@@ -41,7 +41,8 @@ def renumber_networks(cluster: Cluster, steps: Steps) -> None:
     if others := sorted(attached - {*removal.services(cluster)}):
         raise CitadelleError(
             f"Les réseaux du cluster sont à recréer, et {', '.join(others)} s'y trouve. Le cluster "
-            f"n'a pas été arrêté : « docker stop {' '.join(others)} », puis « invoke up »."
+            "n'a pas été arrêté : « docker network disconnect RÉSEAU CONTENEUR », « invoke up », "
+            "puis « docker network connect »."
         )
     with steps.step("Arrêt du cluster : ses réseaux changent"):
         removal.down(cluster)

@@ -45,6 +45,8 @@ class Selection:
     shared: Sequence[str]
     apart: Sequence[str]
     impossible: Mapping[str, str]
+    # Slow tests load the cluster for minutes: never the operator's own.
+    sandbox_only: bool
 
 
 def select(argv: Sequence[str]) -> Selection:
@@ -65,6 +67,7 @@ def select(argv: Sequence[str]) -> Selection:
         shared=[name for name in markers if name in shared],
         apart=[name for name in markers if name not in (*STATIC, *shared)],
         impossible=impossible,
+        sandbox_only=COMPLETE in argv,
     )
 
 

@@ -70,7 +70,7 @@ def _cluster_stages(wanted: Selection) -> list[Stage]:
     stages: list[Stage] = []
     start = time.monotonic()
     try:
-        with _cluster() as environment:
+        with _cluster(wanted) as environment:
             stages.append(Stage("cluster", time.monotonic() - start))
             for name in wanted.shared:
                 stages.append(_run(name, environment, wanted))
@@ -82,10 +82,10 @@ def _cluster_stages(wanted: Selection) -> list[Stage]:
 
 
 @contextmanager
-def _cluster() -> Iterator[dict[str, str]]:
+def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
     """Yield what leads the tests to a running cluster: this checkout's, or one to break."""
     mine = current_home()
-    if _running(mine):
+    if not wanted.sandbox_only and _running(mine):
         found = env_file.load(mine.env_file)
         if found.pooling == "souple":
             console.print(f"Cluster en marche : « {found.cluster_name} ».")

@@ -51,11 +51,14 @@ def test_chaos(arena):
     assert "Session LISTEN" in (REPORTS / "chaos.html").read_text()
 
 
-def test_pending_change_is_not_applied_on_the_way(arena):
-    """Adding the databases delivers files."""
-    change_env(arena.home, PGBOUNCER_MAX_CLIENTS=str(arena.settings.pgbouncer_max_clients - 1))
-    done = invoke(arena.home, "stress", "--profile", "mixte")
-    change_env(arena.home, PGBOUNCER_MAX_CLIENTS=str(arena.settings.pgbouncer_max_clients))
+@pytest.mark.parametrize(
+    ("name", "value"), [("PGBOUNCER_MAX_CLIENTS", "4999"), ("POOLING", "strict")]
+)
+def test_pending_change_is_not_applied_on_the_way(arena, name, value):
+    """Neither one that needs a restart, nor one that a reload would take."""
+    change_env(arena.home, **{name: value})
+    done = invoke(arena.home, "stress", "--profile", "mixte", "--duration", "1")
+    change_env(arena.home, **{name: str(getattr(arena.settings, name.lower()))})
 
     assert done.returncode == 2
     assert "Des changements attendent" in done.stderr

@@ -8,10 +8,10 @@ import pytest
 
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.operate import backups, repository, status
+from citadelle.operate import repository, status
 from citadelle.prove.chaos import drills, run
 from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.chaos.fault import Field
+from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from tests.busy._operations import COMMAND_SECONDS, felt, operation, succeed
 from tests.operator import change_env, invoke
 from tests.resilience._clients import served_during
@@ -20,15 +20,11 @@ pytestmark = pytest.mark.disruptive
 
 
 def test_failover(under_load):
-    """The primary is killed between two bursts, transactions and a report under way."""
+    """The primary is killed just after a burst, transactions and a report under way."""
     (kill,) = named("pod-tue")
 
-    def strike(field):
-        # With segments still to archive, see test_limits.py.
-        backups.flush(field.cluster)
-        kill.inject(field)
-
-    outcome = under_load(replace(kill, inject=strike))
+    # Crash recovery and pg_rewind come first, under load.
+    outcome = under_load(replace(kill, deadline_seconds=REBUILD_SECONDS))
 
     assert outcome.failures() == []
     for kind in ("transaction", "listen"):

@@ -31,18 +31,18 @@ def test_lost_commit_and_missing_segment(mixed):
     assert gap.startswith("trou dans l'archive du WAL")
 
 
-def test_replica_that_streams_and_replays_nothing(mixed, monkeypatch):
-    """Patroni calls it healthy."""
+def test_replica_that_replays_nothing(mixed, monkeypatch):
+    """Frozen: the primary still lists it as streaming."""
     cluster = mixed.cluster
     node = next(node for node in cluster.pg if cluster.topology.is_remote(node))
-    postgres.run_sql(cluster.topology, node, "SELECT pg_wal_replay_pause()")
+    engine.docker("pause", cluster.topology.container(node))
     try:
         backups.flush(cluster)
         with monkeypatch.context() as impatient:
             impatient.setattr(verdict, "STALLED_SECONDS", 2)
             (problem,) = verdict.replication(cluster)
     finally:
-        postgres.run_sql(cluster.topology, node, "SELECT pg_wal_replay_resume()")
+        engine.docker("unpause", cluster.topology.container(node))
 
-    assert f"{node} a " in problem
+    assert f"dernier état : {node} " in problem
     assert verdict.replication(cluster) == []

@@ -86,10 +86,21 @@ def home_of(release, path, without=""):
     return home
 
 
-def test_format_1_means_the_same_before_and_after_its_migration(tmp_path):
+@pytest.mark.parametrize(
+    "tuned",
+    [
+        {},
+        {"PG_SHARED_BUFFERS_MB": "2048"},
+        {"PG_MAX_CONNECTIONS": "500"},
+        {"PGBOUNCER_POOL_SIZE": "10"},
+        {"MONITORING_USER": "supervision"},
+    ],
+    ids=str,
+)
+def test_format_1_means_the_same_before_and_after_its_migration(tmp_path, tuned):
     """Reading it changes no file."""
     home = home_of(FORMAT_1, tmp_path)
-    change_env(home, PG1_PRIORITY="70", HAPROXY2_RW_PUBLISHED_PORT="6010")
+    change_env(home, PG1_PRIORITY="70", HAPROXY2_RW_PUBLISHED_PORT="6010", **tuned)
     text, read = home.env_file.read_text(), Cluster.load(home)
     assert (home.env_file.read_text(), home.machines.exists()) == (text, False)
 

@@ -10,11 +10,12 @@ from typing import Any
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import connect, postgres
+from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.roles import Role
 from citadelle.model.variables import WORKLOAD_DATABASES, Secret
 from citadelle.operate import accounts, journal, lifecycle, recreate, roll
 
@@ -102,11 +103,22 @@ def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
 def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
     """Put these beside the operator's databases, by a reload; return the cluster as it is then."""
     journal.refuse(cluster.home, "Changer les bases de la charge mixte")
-    recreate.refuse_pending(cluster)
+    _refuse_pending(cluster)
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
     env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})
     cluster = Cluster.load(cluster.home)
-    delivery.deliver(cluster, compose.image(cluster, "pod"), cluster.topology.readers)
-    accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+    readers = [c for c in cluster.topology.readers if c.role in (Role.PG, Role.PGBOUNCER)]
+    delivery.deliver(cluster, compose.image(cluster, "pod"), readers)
+    accounts.ensure_schema(cluster.topology, Patroni(cluster).require_leader())
     lifecycle.read_rules(cluster)
     return cluster
+
+
+def _refuse_pending(cluster: Cluster) -> None:
+    """Raise CitadelleError for any change that the reload would apply on its way."""
+    recreate.refuse_pending(cluster)
+    leader = Patroni(cluster).require_leader()
+    (node,) = (c for c in cluster.topology.containers if c.name == leader)
+    rules = engine.execute(cluster.topology.container(leader), "cat", "/etc/citadelle/pg_hba.conf")
+    if rules.encode() != delivery.files(cluster, node)["pg_hba.conf"]:
+        raise CitadelleError("Des changements attendent (pg_hba.conf) : d'abord « invoke up ».")

@@ -14,7 +14,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, repository
+from citadelle.operate import backups, lifecycle, repository
 from citadelle.prove.mixed.databases import BATCHES, Databases
 from citadelle.prove.stress.primary import READ_SECONDS
 from citadelle.prove.stress.session import PatientConnection
@@ -65,6 +65,8 @@ def replication(cluster: Cluster) -> list[str]:
         leader = Patroni(cluster).require_leader()
         target = int(ask(POSITION))
         _wait_while_advancing(behind, "Réplication")
+        # ... and that readers are led to them again.
+        lifecycle.wait_settled(cluster)
     except CitadelleError as error:
         return [str(error)]
     return []

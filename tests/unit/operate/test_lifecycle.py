@@ -9,7 +9,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import compose, delivery, image_build, images, validate
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle, moves, outage, preflight, workstations
+from citadelle.operate import lifecycle, moves, preflight, workstations
 from tests.unit import factory
 
 
@@ -25,7 +25,6 @@ def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
     monkeypatch.setattr(moves, "old_etcd", lambda *_: factory.CLUSTER)
     monkeypatch.setattr(moves, "move_peers", lambda *_: found.append("etcd"))
-    monkeypatch.setattr(outage, "renumber_networks", lambda *_: None)
     monkeypatch.setattr(compose, "write", lambda *_: found.append("mémoire"))
     monkeypatch.setattr(delivery, "pending", lambda *_: ["haproxy1", "pg1"])
     monkeypatch.setattr(validate, "proxies", lambda *_: found.append("HAProxy"))

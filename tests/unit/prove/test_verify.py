@@ -59,7 +59,7 @@ class Nox:
 def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
     """Of the long stages; a stage that is named runs as its session does."""
     nox = Nox()
-    monkeypatch.setattr(verify, "_cluster", lambda: nullcontext({}))
+    monkeypatch.setattr(verify, "_cluster", lambda _: nullcontext({}))
     play(monkeypatch, nox)
     play(monkeypatch, nox, "security")
 
@@ -81,7 +81,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
             getattr(noxfile, argv[argv.index("--session") + 1])(session)
         return SimpleNamespace(returncode=0)
 
-    monkeypatch.setattr(verify, "_cluster", lambda: nullcontext({}))
+    monkeypatch.setattr(verify, "_cluster", lambda _: nullcontext({}))
     monkeypatch.setattr(selection, "_impossible", dict)
     monkeypatch.setattr(subprocess, "run", nox)
     verify.main(["--complet"])

@@ -46,7 +46,14 @@ def test_status_json_keys(cluster: Cluster) -> None:
     """The JSON interface is stable: these keys, these nested keys."""
     seen = json.loads(invoke(cluster.home, "status", "--json").stdout)
     keys = {"healthy", "leader", "members", "etcd", "endpoints", "ca", "succession", "warnings"}
-    keys |= {"better_etcd_leader", "unstarted", "packages_as_of", "backups", "silent_machines"}
+    keys |= {
+        "better_etcd_leader",
+        "unstarted",
+        "fencer",
+        "packages_as_of",
+        "backups",
+        "silent_machines",
+    }
     assert set(seen) == keys
     place = {"name", "role", "state", "timeline", "dc"}
     assert set(seen["members"][0]) == {*place, "lag_bytes", "lag_seconds", PROMOTABLE}

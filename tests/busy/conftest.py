@@ -2,6 +2,7 @@
 
 import pytest
 
+from citadelle.model.cluster import Cluster
 from citadelle.prove.chaos import report, run
 from citadelle.prove.chaos.fault import Field
 from citadelle.prove.mixed import databases
@@ -17,8 +18,8 @@ def arena():
 
 @pytest.fixture(scope="module")
 def mixed(arena):
-    """The same with the workload's databases."""
-    with databases.provisioned(arena) as found:
+    """The same with the workload's databases; an earlier module may have changed ``.env``."""
+    with databases.provisioned(Cluster.load(arena.home)) as found:
         yield found
 
 

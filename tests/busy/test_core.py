@@ -8,6 +8,7 @@ import pytest
 
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
 from citadelle.operate import repository, status
 from citadelle.prove.chaos import drills, run
 from citadelle.prove.chaos.catalogue import named
@@ -99,7 +100,7 @@ def test_point_in_time_restore(mixed):
 
 def test_site_lost_then_back(mixed):
     """`dr.promote` loses no more than it announced; `dr.failback` loses nothing."""
-    cluster = mixed.cluster.load(mixed.cluster.home)
+    cluster = Cluster.load(mixed.cluster.home)
     outcome = run.once(drills.SITE, Field(cluster), run.instruments(cluster))
 
     assert (outcome.failures(), outcome.noise()) == ([], [])

@@ -33,7 +33,7 @@ class Checkout:
             capture_output=True,
             text=True,
             timeout=SECONDS,
-            check=False,
+            check=False,  # the exit code is asserted below
         )
         print(done.stdout, done.stderr)
         assert done.returncode == code, done.stdout + done.stderr

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
@@ -13,6 +13,10 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Machine
 from citadelle.operate import journal
+
+
+class NetworksLeftError(CitadelleError):
+    """Containers and volumes are gone; the engine keeps a network until it restarts."""
 
 
 def down(cluster: Cluster) -> None:
@@ -30,9 +34,7 @@ def down(cluster: Cluster) -> None:
         engine.docker("rm", "--force", *lines)
     # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
-    # A pod's network last.
-    inside = [name for name in present if not name.endswith("-net")]
-    for names in filter(None, (postgres, inside, present)):
+    for names in filter(None, (postgres, *_batches(present))):
         engine.docker("stop", *names, seconds=compose.SECONDS)
     if present:
         engine.docker("rm", *present, seconds=compose.SECONDS)
@@ -40,7 +42,18 @@ def down(cluster: Cluster) -> None:
     # One that another container has joined stays, as with `docker compose down`.
     found = zip(networks, engine.inspect("network", *networks), strict=True)
     if unused := [name for name, network in found if not network["Containers"]]:
-        engine.docker("network", "rm", *unused)
+        with suppress(CitadelleError):  # `up` uses it again
+            engine.docker("network", "rm", *unused)
+
+
+def _batches(names: Sequence[str]) -> list[list[str]]:
+    """Return the containers that may end together; those that hold a pod's network come last.
+
+    These end one by one: when several leave a network at once, the engine may miscount its
+    endpoints, and then refuses to remove it until it restarts (moby#42119).
+    """
+    pods = [name for name in names if name.endswith("-net")]
+    return [[name for name in names if name not in pods], *([name] for name in pods)]
 
 
 def services(cluster: Cluster) -> list[str]:
@@ -59,14 +72,14 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
     Raises:
         CitadelleError: naming what could not be removed; everything else is gone by then.
     """
-    removed, left = [], []
+    removed, left, kinds_left = [], [], set()
     kinds = (("container", ("--force",)), ("network", ()), ("volume", ("--force",)))
     for kind, options in kinds:
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
-        # All at once; then, one by one, what is left, to say why.
-        with suppress(CitadelleError):
-            if known:
-                engine.docker(kind, "rm", *options, *known, seconds=compose.SECONDS)
+        for batch in filter(None, _batches(known) if kind == "container" else [known]):
+            with suppress(CitadelleError):
+                engine.docker(kind, "rm", *options, *batch, seconds=compose.SECONDS)
+        # Then, one by one, what is left, to say why.
         left_over = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         removed += [f"{kind} {name}" for name in known if name not in left_over]
         for name in left_over:
@@ -74,10 +87,11 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
                 engine.docker(kind, "rm", *options, name, seconds=compose.SECONDS)
             except CitadelleError as error:
                 left.append(f"{name} ({str(error).splitlines()[-1]})")
+                kinds_left.add(kind)
             else:
                 removed.append(f"{kind} {name}")
     if left:
-        raise CitadelleError(
+        raise (NetworksLeftError if kinds_left == {"network"} else CitadelleError)(
             f"{quantity(len(removed), 'objet supprimé')} ; restent : {', '.join(left)}.\n"
             "Docker garde parfois l'attache d'un conteneur disparu : redémarrez le moteur, puis "
             "relancez « invoke destroy »."

@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import engine
 from citadelle.model import env
@@ -58,7 +59,11 @@ def remove(place: Home) -> list[str]:
     major.forget(place)
     if not (place.pki / "server" / "ca.crt").is_file():
         return []
-    return removal.destroy(_name(place.path.name), pki.fingerprint(place))
+    try:
+        return removal.destroy(_name(place.path.name), pki.fingerprint(place))
+    except removal.NetworksLeftError as error:  # the engine's fault: the tests' results stand
+        console.print(f"[yellow]⚠[/] {plain(str(error))}")
+        return []
 
 
 def _name(purpose: str) -> str:

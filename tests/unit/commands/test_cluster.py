@@ -68,7 +68,9 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
 
     monkeypatch.setattr(engine, "names", lambda kind, **_: there[kind])
     monkeypatch.setattr(engine, "docker", docker)
-    with pytest.raises(CitadelleError, match=r"3 objets supprimés ; restent : pg \(docker"):
+    with pytest.raises(
+        removal.NetworksLeftError, match=r"3 objets supprimés ; restent : pg \(docker"
+    ):
         removal.destroy("citadelle", "0123")
 
     assert there == {"container": [], "network": ["pg"], "volume": []}

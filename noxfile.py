@@ -33,6 +33,7 @@ def lint(session: nox.Session) -> None:
     _python(session, "ruff", "format", "--check", ".")
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
     scripts = ["bootstrap", ".ci/run", "docker/tools/citadelle-etcdctl"]
+    scripts += ["docker/backup/pgbackrest-push"]
     scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay")]
     scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
     scripts += sorted(str(path) for path in Path("scripts").glob("*.sh"))

@@ -44,8 +44,16 @@ GROUPS = {
         restore.drill_restore,
     ),
     "vault": (vault.vault_export, vault.vault_import),
-    "backup": (backups.backup, backups.backup_list, backups.backup_check, backups.backup_fetch),
-    "restore": (restore.restore, restore.restore_drop, restore.restore_forget),
+    "backup": (
+        *(backups.backup, backups.backup_list, backups.backup_check, backups.backup_verify),
+        *(backups.backup_export, backups.backup_fetch),
+    ),
+    "restore": (
+        restore.restore,
+        restore.restore_cancel,
+        restore.restore_drop,
+        restore.restore_forget,
+    ),
     "db": (databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),

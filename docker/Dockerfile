@@ -2,7 +2,7 @@
 #   BASE      the base image (Debian 13), see citadelle/deploy/debian.py
 #   EDITION   when `invoke update` last took Debian's packages anew
 #   UID_*     the account of each role, from citadelle/model/topology.py
-#   ETCD_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
+#   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
 #   PG_MAJOR  the major version of the cluster's data
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
@@ -60,11 +60,11 @@ FROM pod AS mirror
 ARG UID_BACKUP
 ARG UID_PG
 # The folders: a volume that is still empty takes their owner and their rights.
-RUN apt-get update && apt-get install -y rclone && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y rclone curl && rm -rf /var/lib/apt/lists/* \
  && groupadd -g ${UID_PG} postgres && useradd -r -u ${UID_BACKUP} -g postgres -d /nonexistent pgbackrest \
- && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup
+ && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies
 COPY log/keep /usr/local/sbin/
-COPY backup/mirror.py /usr/local/lib/citadelle/
+COPY backup/mirror.py backup/object_lock.py backup/repository_files.py backup/archives.py backup/wal_index.py /usr/local/lib/citadelle/
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
 # Where trixie's own is too old: forky.pref names the packages, all else stays trixie's. The check of
@@ -151,23 +151,26 @@ RUN apt-get update && apt-get install -y gcc libc6-dev && cd /tmp \
 # PostgreSQL's packages: installed while Patroni's wheels are built.
 FROM forky AS postgresql
 ARG UID_PG
+# trixie's pgBackRest 2.55 may fill the disk when it archives asynchronously.
+ARG PGBACKREST_MINIMUM
 # create_main_cluster: the data directory is Patroni's business.
 RUN groupadd -g ${UID_PG} postgres \
  && useradd -r -u ${UID_PG} -g postgres -d /var/lib/citadelle postgres \
  && mkdir -p /etc/postgresql-common \
  && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
- && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit pgbackrest python3 curl \
+ && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit python3 curl zstd \
       postgresql-17-hypopg postgresql-17-pgvector \
+ && apt-get satisfy -y -t forky "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
 # A later major version stands beside 17, which opens the data and the backups of before `invoke
-# upgrade`; pgBackRest has to know it. Debian 13 has neither.
+# upgrade`.
 ARG PG_MAJOR
 ARG POSTGRESQL_MINIMUM
 RUN if [ ${PG_MAJOR} = 18 ]; then apt-get update \
       && apt-get satisfy -y -t forky "postgresql-18 (>= ${POSTGRESQL_MINIMUM})" \
-      && apt-get install -y -t forky postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector pgbackrest \
-      && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf; \
+      && apt-get install -y -t forky postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector \
+      && rm -rf /var/lib/apt/lists/*; \
     fi
 # What else .env asks for, for each version that the image has.
 ARG PG_EXTENSIONS
@@ -180,7 +183,7 @@ RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
 # The backups' account reads PostgreSQL's data by its group, and cannot write them.
 ARG UID_BACKUP
 RUN useradd -r -u ${UID_BACKUP} -g postgres -d /var/lib/pgbackrest pgbackrest \
- && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup \
+ && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies \
  && install -d -m 0750 -o postgres -g postgres /var/lib/pgbackrest/drill
 
 FROM postgresql AS pg
@@ -195,7 +198,8 @@ RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
     done
 COPY succession/*.py /usr/local/lib/citadelle/succession/
 COPY succession/start /usr/local/bin/start
-COPY backup/archives.py backup/keeper.py backup/drill.py /usr/local/lib/citadelle/backup/
+COPY backup /usr/local/lib/citadelle/backup
+RUN /usr/bin/python3 -m compileall -q /usr/local/lib/citadelle/backup
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER postgres
 ENTRYPOINT ["/usr/local/bin/start"]

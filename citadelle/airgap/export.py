@@ -19,7 +19,7 @@ from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
 from citadelle.base.workspace import ROOT
-from citadelle.deploy import image_build
+from citadelle.deploy import image_build, kept_images
 from citadelle.model.cluster import Cluster
 
 DIST = ROOT / "dist"
@@ -88,6 +88,8 @@ def run(request: Request, steps: Steps) -> Bundle:
         _set_modes(making.folder)
     with steps.step("Mise en place"), room.told(making.folder):
         _publish(making.folder, request, origin)
+    if "images" in request.parts:
+        kept_images.remember(request.cluster, request.folder / origin.name)
     return Bundle(request.folder / origin.name, signer, sizes, origin, seconds)
 
 

@@ -22,6 +22,8 @@ POLL_SECONDS = 0.5
 # How long what is asked may fail to answer before the wait is given up: a container that is being
 # replaced, a line that stutters.
 HICCUP_SECONDS = 5.0
+# Between two lines of progress where there is no terminal.
+LOGGED_SECONDS = 15.0
 
 # Python takes them for what does not print; the second parts thousands (base/numbers.py).
 BLANKS = "\t\u202f\xa0"
@@ -65,7 +67,7 @@ class Steps:
     def step(self, title: str) -> Iterator[Callable[[str], None]]:
         """Show the title while the body runs, then its duration.
 
-        What the body tells it, as how far it is, stands behind the title: on a terminal only.
+        What the body tells it, as how far it is, stands behind the title; in a log, now and then.
         """
         start = time.monotonic()
         try:
@@ -74,12 +76,40 @@ class Steps:
                     yield lambda text: status.update(f"{title}… {text}")
             else:
                 console.print(f"  … {title}")
-                yield lambda _: None
+                yield _logger()
         except BaseException:
             console.print(f"  [red]✘[/] {title} ({decimal(time.monotonic() - start)} s)")
             raise
         self.durations.append((title, time.monotonic() - start))
         console.print(f"  [green]✔[/] {title} ({decimal(self.durations[-1][1])} s)")
+
+
+def _logger() -> Callable[[str], None]:
+    due = time.monotonic() + LOGGED_SECONDS
+
+    def tell(text: str) -> None:
+        nonlocal due
+        if text and time.monotonic() > due:
+            due = time.monotonic() + LOGGED_SECONDS
+            console.print(f"    {text}")
+
+    return tell
+
+
+def wait_advancing(
+    missing: Callable[[], str | None], what: str, seconds: float, advice: str
+) -> None:
+    """Wait as `wait_until` does, but give up only when no new state comes for ``seconds``."""
+    seen: set[str | None] = set()
+
+    def stalled() -> str | None:
+        if (state := missing()) in seen:
+            return state
+        seen.add(state)
+        return None
+
+    while None not in seen:
+        wait_until(stalled, what, seconds, advice)
 
 
 def wait_until(

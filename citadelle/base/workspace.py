@@ -76,6 +76,11 @@ class Home:
         return self.build / "copie"
 
     @property
+    def kept_images(self) -> Path:
+        """Which images an export or a bundle has, and where it was written."""
+        return self.build / "images-gardees.json"
+
+    @property
     def vault(self) -> Path:
         """What the last vault held, by digest; no secret in it."""
         return self.build / "coffre.json"

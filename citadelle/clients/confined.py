@@ -49,6 +49,11 @@ class Confined:
         # An image that is not there is no stranger's, by the same name.
         return ["run", "--rm", "--pull=never", *listens, *self.bounds, *command]
 
+    def detach(self, name: str, program: str, *arguments: str) -> None:
+        """Start a program that outlives this command; its container and its log stay after it."""
+        _run, _rm, *argv = self.argv(program, *arguments)
+        engine.docker("run", "--detach", f"--name={name}", "--log-driver=json-file", *argv)
+
     def run(
         self,
         program: str,

@@ -31,11 +31,14 @@ def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
     return found
 
 
-def timeline(topology: Topology, to: datetime) -> int | None:
-    """Return the timeline that leads back to a moment; None when it is the latest."""
-    words = ("timeline", str(to.timestamp()))
-    found: int | None = json.loads(engine.execute(jobs(topology), *KEEPER, *words))
-    return found
+def check(topology: Topology) -> None:
+    """Look for the files of every backup; `state` then says which are damaged."""
+    engine.execute(jobs(topology), *KEEPER, "check", seconds=READ_SECONDS)
+
+
+def program(name: str) -> tuple[str, str]:
+    """Return the command line of one of docker/backup/."""
+    return "/usr/bin/python3", f"/usr/local/lib/citadelle/backup/{name}.py"
 
 
 def drilled(topology: Topology, when: datetime, seconds: float, problems: Sequence[str]) -> None:

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.backup import export, fetch
+from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import pgbackrest
 from citadelle.clients.patroni import Patroni
-from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.commands.shared import alone, current_cluster, moment, operator, warn
 from citadelle.model.planning import BACKUP_TYPES
-from citadelle.operate import backups, drilled, mirror, repository
+from citadelle.operate import backups, drilled, mirror, repository, vault
+
+GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
 
 
 @task(
@@ -25,13 +31,13 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 
     Exemple : invoke backup --kind complète
     """
-    with operator(), alone("backup"):
+    with operator(GOES_ON), alone("backup"):
         cluster = current_cluster()
         backups.require(cluster.topology)
         if kind not in BACKUP_TYPES:
             raise CitadelleError(f"Sorte inconnue : {kind} (connues : {', '.join(BACKUP_TYPES)}).")
         with Steps().step(f"Sauvegarde {kind}") as tell:
-            backups.take(cluster, BACKUP_TYPES[kind], tell)
+            backups.take(cluster, BACKUP_TYPES[kind], tell, attach=True)
 
 
 @task(name="list")
@@ -47,30 +53,86 @@ def backup_list(_c: Context) -> None:
         untried = list(drilled.warnings(found))
         if found and found.backups and not untried:
             console.print(f"Restauration : {drilled.summary(found)}.")
+        for line in mirror.summary(cluster.topology, found):
+            console.print(plain(line))
         warn([*backups.warnings(cluster.topology, found), *untried])
+        warn(mirror.warnings(cluster.topology, found))
 
 
-@task(name="fetch", help={"name": "Lequel, s'il y en a plusieurs à cette adresse."})
-def backup_fetch(_c: Context, name: str = "") -> None:
-    """Reprendre les sauvegardes du second dépôt, quand le premier est perdu.
+@task(
+    name="fetch",
+    help={
+        "name": "Lequel, s'il y en a plusieurs à cette adresse.",
+        "from_": "sftp, s3, ou le dossier d'un export ; inutile si .env n'a qu'une copie.",
+        "at": "La copie telle qu'elle était à ce moment, avant un effacement : « hier 18 h ».",
+    },
+)
+def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> None:
+    """Reprendre les sauvegardes d'une copie, quand le dépôt est perdu.
 
     Ensuite : « invoke up » si PostgreSQL vit encore ; « invoke restore --to dernier » si tout est
     perdu.
     """
-    with operator("la même commande reprend où elle en était"), alone("backup.fetch"):
-        mirror.fetch(current_cluster(), Steps(), name)
+    with operator(export.RESUME), alone("backup.fetch"):
+        cluster = current_cluster()
+        if from_.lower() in ("", *fetch.ROLES):
+            then = moment(cluster, "--at", at) if at else None
+            fetch.run(cluster, Steps(), name, from_.lower(), then, typed=at)
+        elif name or at:
+            raise CitadelleError("--name et --at vont avec sftp ou s3 : un export ne change pas.")
+        else:
+            export.load(Source(cluster), Path(from_).expanduser(), Steps())
+
+
+@task(name="export", help={"to": "Dossier, sur le disque amovible."})
+def backup_export(_c: Context, to: str) -> None:
+    """Écrire les sauvegardes, chiffrées, et les images sur un disque amovible."""
+    with operator(export.RESUME), alone("backup.export"):
+        if not to.strip():
+            raise CitadelleError("--to : nommez un dossier.")
+        cluster = current_cluster()
+        done = export.write(cluster, Path(to).expanduser().resolve(), Steps())
+        console.print(f"Export écrit et relu : {plain(str(done))}", soft_wrap=True)
+        console.print(
+            "Il s'ouvre avec le coffre, par « invoke restore --from DOSSIER --to dernier »."
+        )
+        warn(filter(None, [vault.advice(cluster.home)]))
 
 
 @task(name="check")
 def backup_check(_c: Context) -> None:
-    """Envoyer un segment de WAL jusqu'au dépôt ; code 1 si quelque chose manque."""
+    """Vérifier l'archivage, les fichiers et les copies ; code 1 si quelque chose manque."""
     with operator():
+        cluster, steps = current_cluster(), Steps()
+        topology = cluster.topology
+        with steps.step("Archivage, du primaire au dépôt"):
+            backups.require(topology)
+            segment = backups.flush(cluster)
+        problems: list[str] = []
+        try:
+            with steps.step("Recherche des fichiers de chaque sauvegarde"):
+                problems += backups.dropped(topology, segment)
+                pgbackrest.check(topology)
+        except CitadelleError as error:
+            problems.append(str(error))
+        found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
+        _judge([*problems, *backups.warnings(topology, found), *mirror.warnings(topology, found)])
+
+
+@task(name="verify")
+def backup_verify(_c: Context) -> None:
+    """Relire toutes les sauvegardes et tout le WAL ; code 1 si quelque chose est abîmé."""
+    with operator(GOES_ON):
         cluster = current_cluster()
-        with Steps().step("Archivage, du primaire au dépôt"):
-            backups.require(cluster.topology)
-            backups.flush(cluster)
-        leader = Patroni(cluster).leader()
-        found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
-        if problems := list(backups.warnings(cluster.topology, found)):
-            warn(problems)
-            raise Exit("", code=1)
+        backups.require(cluster.topology)
+        with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as tell:
+            backups.verify(cluster, tell)
+        found = repository.read(pgbackrest.state(cluster.topology))
+        _judge([*backups.damage(found), *backups.holes(found, cluster.settings)])
+        console.print("Rien n'est abîmé.")
+
+
+def _judge(problems: list[str]) -> None:
+    if problems:
+        warn(problems)
+        raise Exit("", code=1)

@@ -19,11 +19,11 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.clients import engine
 from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
-from citadelle.deploy import image_build, images, services
+from citadelle.deploy import image_build, images, kept_images, services
 from citadelle.model import env, rules_places
 from citadelle.model.cluster import Cluster
-from citadelle.operate import doctor as doctor_
 from citadelle.operate import (
+    collations,
     journal,
     lifecycle,
     major,
@@ -35,6 +35,7 @@ from citadelle.operate import (
     vault,
     vitals,
 )
+from citadelle.operate import doctor as doctor_
 
 JOINING = (
     "une copie de PostgreSQL commencée continue seule : attendez que « invoke status » soit sain, "
@@ -87,6 +88,7 @@ def up(_c: Context) -> None:
         else:
             steps = lifecycle.up(cluster)
         services.write(cluster)
+        collations.ensure(collations.on_primary(cluster), steps)
         lifecycle.report(cluster, steps)
 
 
@@ -174,7 +176,9 @@ def doctor(_c: Context) -> None:
         seen = status.observe(cluster)
         if not seen.leader:
             raise CitadelleError("Pas de primaire à examiner : « invoke status » dit pourquoi.")
-        doctor_.show(doctor_.advise(seen, vitals.read(cluster, seen.leader)))
+        found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
+        unkept = kept_images.warnings(cluster) if cluster.topology.backup else ()
+        doctor_.show([*found, *(doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept)])
 
 
 def _print_status(seen: status.Status, *, as_json: bool) -> None:

@@ -27,7 +27,7 @@ from citadelle.prove.stress import plan as stress_plan
         "seconds": "Durée de chaque mesure ; avec --many, transactions de chaque client.",
         "rounds": "Tours ; les médianes en sont prises.",
         "many": "2 000 clients de PgBouncer contre 100 connexions.",
-        "backup": "Sauvegarde et restauration contre pg_basebackup, avec tant de Mo de plus.",
+        "backup": "Sauvegarde et restauration contre pgBackRest seul, avec tant de Mo de plus.",
     }
 )
 def bench(

@@ -2,59 +2,59 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-from zoneinfo import ZoneInfo
+from pathlib import Path
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.backup import fetch
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console
-from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
-from citadelle.model import planning
+from citadelle.commands.shared import alone, confirm, current_cluster, moment, operator, warn
 from citadelle.model.cluster import Cluster
 from citadelle.operate import lifecycle, repository
 from citadelle.prove import restoration
 from citadelle.recovery import aside as aside_
 from citadelle.recovery import in_place
+from citadelle.recovery.copies import Request
 
 LATEST = "dernier"
 
 
-def moment(cluster: Cluster, text: str) -> datetime | None:
-    """Return the moment that the operator means, and say it back; None: the latest there is."""
-    if text == LATEST:
-        return None
-    s = cluster.settings
-    try:
-        found = planning.moment(text, datetime.now(ZoneInfo(s.time_zone)))
-    except ValueError as error:
-        raise CitadelleError(f"--to : {error}.") from None
-    console.print(f"Retour au {repository.shown(found, s)} ({s.time_zone}).")
-    return found
+def _request(cluster: Cluster, text: str, export: str) -> Request:
+    """Return what the operator means, and say the moment back."""
+    typed, s = " ".join(text.split()), cluster.settings
+    if export.lower() in fetch.ROLES:
+        raise CitadelleError(f"D'abord « invoke backup.fetch --from {export} », puis sans --from.")
+    to = None if typed.lower() == LATEST else moment(cluster, "--to", text)
+    if to:
+        console.print(f"Retour au {repository.shown(to, s)} ({s.time_zone}).")
+    return Request(to, typed, Path(export).expanduser().resolve() if export else None)
 
 
 @task(
     name="run",
     default=True,
     help={
-        "to": "Moment voulu : « 2026-12-17 10:41 », « hier 18 h », « 10:41:30 », « dernier ».",
+        "to": "Moment : « 2026-12-17 10:41 », « hier 18 h », « il y a 10 min », « dernier ».",
         "aside": "À côté du cluster, qui continue ; sur un port de cette machine.",
         "table": "Avec --aside : table (schema.table) à remettre dans le cluster, sans copie.",
+        "from_": "Dossier d'« invoke backup.export », à lire au lieu du dépôt.",
     },
 )
-def restore(_c: Context, to: str, aside: bool = False, table: str = "") -> None:
+def restore(_c: Context, to: str, aside: bool = False, table: str = "", from_: str = "") -> None:
     """Revenir à un moment passé, à côté du cluster ou à sa place.
 
     Exemples : invoke restore --aside --to "2026-12-17 10:41"
     invoke restore --to "hier 18 h" remplace toutes les données, après confirmation ; celles
     d'aujourd'hui sont gardées. --to dernier : au plus récent, quand tout est perdu.
     """
-    after = "la même commande reprend où elle en était"
-    if aside:
-        after = "« invoke restore.drop » supprime ce qui en reste"
+    undo = "restore.drop" if aside else "restore.cancel"
+    after = (
+        f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
+    )
     with operator(after), alone("restore"):
         if table and not aside:
             raise CitadelleError(
@@ -62,17 +62,19 @@ def restore(_c: Context, to: str, aside: bool = False, table: str = "") -> None:
                 "arrière. Rien n'a été touché."
             )
         cluster = current_cluster()
+        request = _request(cluster, to, from_)
         if not aside:
             steps = Steps()
-            in_place.run(cluster, moment(cluster, to), lambda text: _confirm(cluster, text), steps)
+            in_place.run(cluster, request, lambda text: _confirm(cluster, text), steps)
             lifecycle.report(cluster, steps)
             return
-        port = aside_.bring(cluster, moment(cluster, to), Steps())
+        port = aside_.bring(cluster, request, Steps())
         if table:
             with Steps().step(f"{table} remise dans le cluster"):
                 aside_.take_back(cluster, table)
             aside_.drop(cluster)
             return
+        aside_.deliver(cluster, Steps())
         s, ca = cluster.settings, cluster.home.pki / "server" / "ca.crt"
         if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
             tunnel = f"ssh -N -L {port}:127.0.0.1:{port} {ssh}"
@@ -94,6 +96,13 @@ def _confirm(cluster: Cluster, to: str) -> None:
     )
     sentence = f"revenir au {to}"
     confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
+
+
+@task(name="cancel")
+def restore_cancel(_c: Context) -> None:
+    """Renoncer à une restauration inachevée : les données d'avant reviennent."""
+    with operator("la même commande reprend"), alone("restore.cancel"):
+        console.print(in_place.cancel(current_cluster(), Steps()))
 
 
 @task(name="forget", help={"yes": "Ne pas demander de confirmation."})

@@ -7,6 +7,8 @@ import errno
 import getpass
 import sys
 from collections.abc import Iterable, Iterator
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
@@ -16,7 +18,7 @@ from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import home
 from citadelle.clients import engine, operator_lock
-from citadelle.model import env, places
+from citadelle.model import env, moments, places
 from citadelle.model.cluster import Cluster
 from citadelle.operate import toolbox
 
@@ -79,6 +81,14 @@ def alone(task: str) -> Iterator[None]:
 def current_cluster() -> Cluster:
     """Return this home's cluster, as ``.env`` describes it."""
     return Cluster.load(home())
+
+
+def moment(cluster: Cluster, option: str, text: str) -> datetime:
+    """Return the moment that an option names; without a time zone, in that of ``.env``."""
+    try:
+        return moments.parse(text, datetime.now(ZoneInfo(cluster.settings.time_zone)))
+    except ValueError as error:
+        raise CitadelleError(f"{option} : {error}.") from None
 
 
 def complete_env() -> bool:

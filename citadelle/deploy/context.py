@@ -24,7 +24,7 @@ BOUNDS = {
     "tunnel": (None, 30),
     "etcd-client": (30, 30),
     "etcd-peer": (30, 10),
-    "archive": (10, 10),
+    "archive": (24, 10),
     "agent": (20, 10),
     # A scrape at a time; browsers, which open six connections each.
     **dict.fromkeys(("etcd-metrics", "pg-metrics", "machine-metrics", "backup-metrics"), (5, 10)),
@@ -261,7 +261,8 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.AGENT: _backup,
     Role.BACKUP: _backup,
     Role.JOBS: _backup,
-    Role.MIRROR: _nothing,
+    Role.MIRROR: lambda _t, _c: {"kind": "sftp"},
+    Role.S3: lambda _t, _c: {"kind": "s3"},
     # Those that may join later too: its node would restart for each.
     Role.IMPORT: lambda t, _: {"pods": [t.address(node, "pg") for node in reserved("pg")]},
     Role.COPY: _nothing,

@@ -28,7 +28,7 @@ from citadelle.model.topology import Topology
 PEM_ROLES = (Role.GATEWAY, Role.HAPROXY)
 MODE = 0o400
 # Roles that call servers outside the cluster, and the variable that names those servers' authority.
-OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA"}
+OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA", Role.S3: "BACKUP_S3_CA"}
 # What a component reads again without a restart: see citadelle/operate/reload.py.
 RELOADED = {
     Role.PG: ("pg_hba.conf",),
@@ -71,7 +71,8 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     # Under this name for mail and webhooks too: by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):
-        found["tls/ca-syslog.crt"] = _outside_authority(cluster.home, named, path)
+        plane = "s3" if container.role is Role.S3 else "syslog"
+        found[f"tls/ca-{plane}.crt"] = _outside_authority(cluster.home, named, path)
     for certificate in certificates(cluster.topology):
         if certificate.container == container.name:
             stem = cluster.home.pki / certificate.plane / certificate.name
@@ -154,7 +155,11 @@ def volumes(topology: Topology) -> tuple[str, ...]:
         *(f"conf-{container.name}" for container in topology.readers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
         *(f"log-{node}" for node in topology.pg),
-        *(f"{part}-{node}" for node in topology.backup for part in ("archive", "backup", "drill")),
+        *(
+            f"{part}-{node}"
+            for node in topology.backup
+            for part in ("archive", "backup", "drill", "copies")
+        ),
     )
 
 

@@ -26,9 +26,11 @@ LOCK = SOURCES / "patroni" / "requirements.lock"
 IGNORED = ("compose.yaml.j2", "__pycache__", "dnf")
 # The date of the index that both come from is not checked: an old one would bring old holes back.
 ETCD_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM = "3.5.30", "1.26.1", "18.6"
+PGBACKREST_MINIMUM = "2.60.0"
 ARGUMENTS = {
     **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},
     "ETCD_MINIMUM": ETCD_MINIMUM,
+    "PGBACKREST_MINIMUM": PGBACKREST_MINIMUM,
     "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
     "POSTGRESQL_MINIMUM": POSTGRESQL_MINIMUM,
 }

@@ -55,7 +55,8 @@ TEMPLATES = {
         "pgbackrest.conf": "backup/jobs.conf.j2",
         "schedule.ini": "backup/schedule.ini.j2",
     },
-    Role.MIRROR: {},
+    Role.MIRROR: {"mirror.ini": "backup/mirror.ini.j2"},
+    Role.S3: {"mirror.ini": "backup/mirror.ini.j2", "rclone.conf": "backup/s3.conf.j2"},
     Role.IMPORT: {"nftables.conf": "pod/import.conf.j2"},
     Role.COPY: {
         "pgbackrest.conf": "backup/copy.conf.j2",

@@ -20,6 +20,7 @@ SERVICES = {inner(service): service for service in PUBLISHED}
 HOUSE = {
     "SYSLOG_PORT": "journaux",
     "BACKUP_COPY_PORT": "copie des sauvegardes",
+    "BACKUP_S3_PORT": "copie S3 des sauvegardes",
     "IMPORT_PORT": "ancien serveur",
 }
 

@@ -144,6 +144,7 @@ FLOWS = (
     ),
     Flow("watch", "collector", "out", "ALERT_WEBHOOK_PORT", "HTTPS", "certificat + jeton"),
     Flow("backup", "collector", "out", "BACKUP_COPY_PORT", "SSH (SFTP)", "clé SSH de chaque côté"),
+    Flow("backup", "collector", "out", "BACKUP_S3_PORT", "HTTPS", "certificat + signature S3"),
     # By a container that leads there, and nowhere else.
     *(
         Flow("pg", "collector", network, "IMPORT_PORT", "TLS de bout en bout", "SCRAM lié au TLS")

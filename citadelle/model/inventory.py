@@ -31,6 +31,7 @@ TRUSTED = {
     Role.BACKUP: ("backup",),
     Role.JOBS: ("backup",),
     Role.MIRROR: (),
+    Role.S3: (),
     Role.IMPORT: (),
     Role.COPY: (),
     Role.METRICS: ("server", "admin"),

@@ -1,10 +1,10 @@
-"""Dates, durations and appointments as people write them, in French."""
+"""Durations and appointments as people write them, in French."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import time
 from zoneinfo import ZoneInfo
 
 DAYS = ("lundi", "mardi", "mercredi", "jeudi", "vendredi", "samedi", "dimanche")
@@ -16,11 +16,6 @@ APPOINTMENT = re.compile(
 )
 SPAN = re.compile(r"(\d{1,4}) (jour|semaine|mois|an)s?")
 LENGTHS = {"jour": 1, "semaine": 7, "mois": 31, "an": 366}
-NEAR = {"aujourd'hui": 0, "hier": 1, "avant-hier": 2}
-MOMENT = re.compile(
-    r"((?P<iso>\d{4}-\d{2}-\d{2})|(?P<french>\d{1,2}/\d{1,2}/\d{4})"
-    rf"|(?P<near>{'|'.join(NEAR)}))?[ t]?(à )?{CLOCK}"
-)
 
 
 @dataclass(frozen=True)
@@ -87,31 +82,3 @@ def zone(text: str) -> str:
         return ZoneInfo(text).key
     except (ValueError, OSError, LookupError):
         raise ValueError(f"« {text} » : fuseau inconnu (exemples : Europe/Paris, UTC)") from None
-
-
-def moment(text: str, now: datetime) -> datetime:
-    """Return the moment that somebody means, in the time zone of ``now``.
-
-    « 2026-12-17 10:41 », « 17/12/2026 à 10 h 41 », « hier 18 h »; an hour alone is the last one.
-    """
-    found = MOMENT.fullmatch(" ".join(text.split()).lower())
-    if found is None:
-        raise ValueError(
-            f"« {text} » : attendu « 2026-12-17 10:41 », « hier 18 h » ou « 10:41:30 »"
-        )
-    at = datetime.combine(_day(found, now), _clock(found), now.tzinfo)
-    if at > now and not (found["iso"] or found["french"] or found["near"]):
-        at -= timedelta(days=1)
-    return at
-
-
-def _day(found: re.Match[str], now: datetime) -> date:
-    try:
-        if found["iso"]:
-            return date.fromisoformat(found["iso"])
-        if found["french"]:
-            day, month, year = map(int, found["french"].split("/"))
-            return date(year, month, day)
-    except ValueError:
-        raise ValueError(f"« {found[0]} » : ce jour n'existe pas") from None
-    return now.date() - timedelta(days=NEAR.get(found["near"] or "", 0))

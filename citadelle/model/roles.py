@@ -25,6 +25,7 @@ class Role(StrEnum):
     BACKUP = "backup"
     JOBS = "jobs"
     MIRROR = "mirror"
+    S3 = "s3"
     COPY = "copy"
     # The way to the PostgreSQL from which databases come.
     IMPORT = "import"
@@ -49,7 +50,7 @@ UID = {
     # The files are PostgreSQL's.
     **dict.fromkeys((Role.LOG, Role.COPY), 902),
     # In PostgreSQL's group, which reads its data.
-    **dict.fromkeys((Role.AGENT, Role.BACKUP, Role.JOBS, Role.MIRROR), 906),
+    **dict.fromkeys((Role.AGENT, Role.BACKUP, Role.JOBS, Role.MIRROR, Role.S3), 906),
     **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH, Role.ALERTS), 907),
 }
 # These start as root, read their files, then give up what they can (docker/pod, HAProxy's `user`):
@@ -72,7 +73,7 @@ class Container:
 
 
 # In a network of their own beside the pod, which leads to one server of the house.
-OUTWARD = (Role.LOG, Role.MIRROR, Role.IMPORT)
+OUTWARD = (Role.LOG, Role.MIRROR, Role.S3, Role.IMPORT)
 # Runs only while an operator's command does (`invoke etcdctl`, `patronictl`, `bench`).
 OPERATOR = Container(TOOLS, Role.TOOLS, TOOLS)
 # What `invoke restore` brings up beside the cluster, where the repository is.

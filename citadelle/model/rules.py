@@ -5,6 +5,7 @@ Each rule yields French lines about settings that are good one by one.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
@@ -20,7 +21,7 @@ SESSION_MB, BESIDE_MB = 6, 512
 # Servers of the house, which containers call.
 OUTSIDE = (
     *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
-    *("BACKUP_COPY_ADDRESS", "IMPORT_ADDRESS"),
+    *("BACKUP_COPY_ADDRESS", "BACKUP_S3_ADDRESS", "IMPORT_ADDRESS"),
 )
 
 
@@ -147,6 +148,7 @@ def _alerts_know_where_to_go(s: Settings) -> Iterator[str]:
     ways = {
         "ALERT_MAIL": (s.alert_mail_address, ("NAME", "FROM", "TO")),
         "ALERT_WEBHOOK": (s.alert_webhook_address, ("NAME",)),
+        "BACKUP_S3": (s.backup_s3_address, ("NAME", "CA", "REGION", "BUCKET", "KEY", "SECRET")),
     }
     for way, (address, needed) in ways.items():
         for name in needed if address else ():
@@ -158,6 +160,11 @@ def _outside_servers_are_outside(s: Settings) -> Iterator[str]:
     for name in OUTSIDE:
         if (address := getattr(s, name.lower())).startswith("127."):
             yield f"{name} = {address} : pour le conteneur qui appelle, c'est lui-même"
+
+
+def _s3_secret_is_one_word(s: Settings) -> Iterator[str]:
+    if s.backup_s3_secret and not re.fullmatch(r"[!#-_a-~]+", s.backup_s3_secret.reveal()):
+        yield "BACKUP_S3_SECRET : ASCII seulement, sans espace, guillemet ni accent grave"
 
 
 def _mail_is_complete(s: Settings) -> Iterator[str]:
@@ -186,4 +193,5 @@ RULES = (
     _alerts_know_where_to_go,
     _outside_servers_are_outside,
     _mail_is_complete,
+    _s3_secret_is_one_word,
 )

@@ -146,11 +146,21 @@ class Settings:
 
     backup_schedule: tuple[Appointment, ...] = v.schedule()
     backup_drill: Appointment | None = v.drill()
+    backup_verify: Appointment | None = v.drill()
     backup_keep: int = v.span()
     backup_archive_seconds: int = v.integer(10, 3600)
+    backup_min_free_mb: int = v.integer(0, 999999999)
     backup_queue_mb: int = v.integer(64, 1048576)
     backup_copy_address: str = net.address(optional=True)
     backup_copy_port: int = v.port("copie", low=1)
+    backup_s3_address: str = net.address(optional=True)
+    backup_s3_port: int = v.port("s3", low=1)
+    backup_s3_name: str = net.host_name(optional=True)
+    backup_s3_ca: str = v.text()
+    backup_s3_region: str = v.word()
+    backup_s3_bucket: str = v.word()
+    backup_s3_key: str = v.word()
+    backup_s3_secret: Secret | None = v.password()
     time_zone: str = v.time_zone()
 
     import_address: str = net.address(optional=True)
@@ -210,6 +220,15 @@ class Settings:
             (self.alert_webhook_name, self.alert_webhook_address),
         )
         return {name: address for name, address in rows if address}
+
+    @property
+    def backup_copies(self) -> dict[str, tuple[str, int]]:
+        """The address and port of each server that gets a copy of the repository, by kind."""
+        rows = {
+            "sftp": (self.backup_copy_address, self.backup_copy_port),
+            "s3": (self.backup_s3_address, self.backup_s3_port),
+        }
+        return {kind: server for kind, server in rows.items() if server[0]}
 
     @property
     def audited(self) -> tuple[tuple[str, str], ...]:

@@ -79,6 +79,7 @@ class Topology:
         pods = (*self.etcd, *self.pg, *self.backup, *self.watch)
         measured = (*self.pg, *self.pgbouncer) if self.watch else ()
         mirrored = self.backup if self.settings.backup_copy_address else ()
+        locked = self.backup if self.settings.backup_s3_address else ()
         drilled = self.backup if self.settings.backup_drill else ()
         # One a machine, on the same address each time: wherever the primary is, it is beside it.
         beside = {self.machine(name): name for name in reversed(self.pg)}
@@ -94,6 +95,7 @@ class Topology:
             *(Container(name, Role.BACKUP, name) for name in self.backup),
             *(Container(f"{name}-jobs", Role.JOBS, name) for name in self.backup),
             *(Container(f"{name}-mirror", Role.MIRROR, name) for name in mirrored),
+            *(Container(f"{name}-s3", Role.S3, name) for name in locked),
             *(Container(f"{name}-drill", Role.COPY, name) for name in drilled),
             *(Container(name, Role.HAPROXY, name) for name in self.haproxy),
             *(Container(f"{name}-net", Role.GUARD, name) for name in self.pgbouncer),

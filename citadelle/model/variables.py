@@ -144,6 +144,17 @@ def text() -> Any:  # noqa: ANN401  # a dataclass field
     return kind("text", str)
 
 
+def word() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a name that needs no quoting in a URL or an INI file; it may be empty."""
+
+    def parse(value: str) -> str:
+        if not re.fullmatch(r"[A-Za-z0-9._@+=-]*", value):
+            raise ValueError(f"« {value} » refusé : un nom seul, sans espace, « / » ni « : »")
+        return value
+
+    return kind("text", parse)
+
+
 def image() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for the name of an image; a digest, if there is one, is a whole one."""
 

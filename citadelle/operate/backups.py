@@ -2,50 +2,42 @@
 
 from __future__ import annotations
 
-import subprocess
-import tempfile
 import textwrap
-import time
-from collections.abc import Callable, Collection, Iterator
-from datetime import UTC, datetime, timedelta
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from itertools import pairwise
 
 from rich.table import Table
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import count, duration
-from citadelle.base.progress import POLL_SECONDS, Steps, table, wait_until
-from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.base.numbers import count, duration, quantity
+from citadelle.base.progress import Steps, table, wait_advancing
+from citadelle.clients import engine, jobs, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.planning import BACKUP_TYPES
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.operate.repository import Repository, read, refuse_unreachable, refuse_version, shown
+from citadelle.operate.repository import Repository, shown
 
 NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
 DAY = 24 * 3600
 MEBI = 2**20
-# A segment is only left when something was written into it.
+# A commit: a restore to an earlier moment meets it, and so knows that it has reached that moment.
 SWITCH = """
-SELECT pg_create_restore_point('citadelle') IS NULL;
+SET synchronous_commit = local;
+SELECT pg_current_xact_id() IS NULL;
 SELECT pg_walfile_name(pg_switch_wal());
 """
 # What timeline it is of does not matter, nor a history file between two.
 LAST = """
 SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$';
 """
-# When the oldest segment that waits was left.
-WAITING = """
-SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';
-"""
+# Without any segment arriving.
 FLUSH_SECONDS = 60
 # Replicas that are not there yet are waited for, a few seconds each.
 OPEN_SECONDS = 300
-OTHER_SECONDS = 6 * 3600
 REASON_WIDTH = 240
-# pgBackRest's error for a lock that another one holds.
-LOCKED = "ERROR: [050]"
 
 
 def summary(repository: Repository) -> str:
@@ -82,21 +74,33 @@ def warnings(
     if not repository.backups:
         yield "aucune sauvegarde, rien ne se restaurerait : « invoke backup »"
         return
-    yield from _holes(repository, s)
+    yield from damage(repository)
+    yield from holes(repository, s)
     age = (now - repository.backups[-1].stop).total_seconds()
     longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
     if age > (longest + 1) * DAY:
         yield f"dernière sauvegarde il y a {int(age // DAY)} jours : « invoke backup.check »"
 
 
-def _holes(repository: Repository, s: Settings) -> Iterator[str]:
+def damage(repository: Repository) -> Iterator[str]:
+    """Yield, in French, the backups and the segments that are known to be damaged."""
+    advice = " : « invoke backup --kind complète »"
+    for one in (one for one in repository.backups if one.damage):
+        needed = advice if repository.backups[-1].damage else ""
+        yield f"la sauvegarde {one.label} est abîmée ({one.damage}){needed}"
+    if wal := repository.damaged_wal:
+        yield f"{quantity(len(wal), 'segment illisible')} dans les archives, à partir de {wal[0]}"
+    if repository.unexplained:
+        yield f"pgbackrest verify trouve une erreur au dépôt, sans nommer de sauvegarde{advice}"
+
+
+def holes(repository: Repository, s: Settings) -> Iterator[str]:
     """Yield the times that cannot be restored, and whether the last one lasts."""
     spans = repository.spans()
     for before, after in pairwise(spans):
         hole = f"{shown(before.end, s)} et le {shown(after.start, s)}"
         yield f"trou dans les archives : rien ne se restaure entre le {hole}"
-    newest = repository.backups[-1]
-    if any(gap["next"] > newest.first for gap in repository.gaps):
+    if spans and any(gap["next"] > repository.backups[-1].first for gap in repository.gaps):
         yield (
             f"trou dans les archives depuis le {shown(spans[-1].end, s)} : rien de plus récent ne "
             "se restaure avant la prochaine sauvegarde (« invoke backup --kind incrémentale »)"
@@ -132,33 +136,29 @@ def ensure_first(cluster: Cluster, steps: Steps) -> None:
             take(cluster, "full", tell)
 
 
-def take(cluster: Cluster, kind: str, tell: Callable[[str], None]) -> None:
-    """Take a backup now, after the one that may be under way, and tell how far it is.
+def take(
+    cluster: Cluster, kind: str, tell: Callable[[str], None], *, attach: bool = False
+) -> jobs.Row:
+    """Take a backup after the one under way; with ``attach``, that one if it is of this kind.
 
     Raises:
         CitadelleError: with pgBackRest's own reason.
     """
+    return _job(cluster, "Sauvegarde", tell, kind, *(["attach"] if attach else []))
+
+
+def verify(cluster: Cluster, tell: Callable[[str], None]) -> None:
+    """Have every backup and segment read; the repository's state then says what is damaged."""
+    _job(cluster, "Vérification", tell, "verify", "attach")
+
+
+def _job(cluster: Cluster, what: str, tell: Callable[[str], None], *words: str) -> jobs.Row:
     container = pgbackrest.jobs(cluster.topology)
-    other = "une autre sauvegarde est en cours"
-    wait_until(
-        lambda: other if pgbackrest.running(cluster.topology) else None, "Sauvegarde", OTHER_SECONDS
-    )
-    argv = ("exec", container, *pgbackrest.COMMAND, f"--type={kind}", "backup")
-    start = time.monotonic()
-    # A file, not a pipe: a line for each damaged page would fill that, and stop the backup.
-    with (
-        tempfile.TemporaryFile("w+", errors="replace") as output,
-        subprocess.Popen(engine.command(*argv), stdout=output, stderr=output) as work,
-    ):
-        while work.poll() is None:
-            tell(_progress(cluster.topology, time.monotonic() - start))
-            time.sleep(POLL_SECONDS)
-        output.seek(0)
-        said = output.read()
-    if LOCKED in said:  # the repository began one of its own just then
-        take(cluster, kind, tell)
-    elif work.returncode:
-        raise CitadelleError(f"Sauvegarde impossible : {reason(said)}")
+    with jobs.reports("exec", container, *pgbackrest.program("jobs"), *words) as rows:
+        end = jobs.watch(rows, tell)
+    if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
+        raise CitadelleError(f"{what} impossible : {reason(error)}")
+    return end
 
 
 def reason(said: str) -> str:
@@ -167,21 +167,8 @@ def reason(said: str) -> str:
     return textwrap.shorten(last, REASON_WIDTH, placeholder="…") or "aucune explication"
 
 
-def _progress(topology: Topology, seconds: float) -> str:
-    """Return bytes done, of how many, and the time left; nothing before they are known."""
-    try:
-        found = pgbackrest.running(topology)
-    except CitadelleError:
-        return ""
-    done, size = found.get("size-cplt", 0), found.get("size", 0)
-    if not done or not size:
-        return ""
-    left = seconds * (size - done) / done
-    return f"{done // MEBI} sur {size // MEBI} Mio, encore {duration(left)}"
-
-
-def flush(cluster: Cluster) -> None:
-    """Have all that is written until now reach the repository; CitadelleError if it does not."""
+def flush(cluster: Cluster) -> str:
+    """Have all that is written by now archived; return its last segment, or CitadelleError."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     segment = postgres.run_sql(topology, leader, SWITCH).split()[-1]
 
@@ -190,49 +177,23 @@ def flush(cluster: Cluster) -> None:
         return None if last[8:] >= segment[8:] else f"dernier segment arrivé : {last or 'aucun'}"
 
     advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
-    wait_until(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
+    wait_advancing(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
+    return segment
 
 
-def reach(
-    cluster: Cluster, to: datetime | None, versions: Collection[str], advice: str
-) -> datetime:
-    """Return the moment to go back to, or the latest, once the repository has it.
-
-    What was written a second ago is not there yet. A cluster without a primary has nothing to add:
-    the repository says whether it reaches that moment.
-
-    Raises:
-        CitadelleError: with the nearest moments that it has, or ``advice`` when the data of then
-            are of none of these major ``versions``.
-    """
-    lacking = None
-    if leader := Patroni(cluster).leader():
-        try:
-            flush(cluster)
-        except CitadelleError as error:
-            lacking = _lacking_since(cluster, leader)
-            if to and lacking and to > lacking:
-                since = shown(lacking, cluster.settings)
-                raise CitadelleError(f"Le dépôt n'a pas tout depuis le {since}.\n{error}") from None
-    found = read(pgbackrest.state(cluster.topology))
-    latest = max((span.end for span in found.spans()), default=datetime.now(UTC))
-    moment = to or min(latest, lacking or latest)
-    refuse_unreachable(found, moment, cluster.settings)
-    refuse_version(found, moment, versions, advice)
-    return moment
+def dropped(topology: Topology, segment: str) -> Iterator[str]:
+    """Yield, in French, that the repository lacks a segment which PostgreSQL takes for archived."""
+    script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
+    if not engine.execute(
+        pgbackrest.jobs(topology), "sh", "-c", script, "sh", segment[:16], segment
+    ):
+        yield f"le segment {segment} a été abandonné : le disque du primaire est presque plein"
 
 
-def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:
-    """Return from when on the repository may lack what was written; None when nobody can tell.
-
-    A segment is left within BACKUP_ARCHIVE_SECONDS of the first write into it.
-    """
-    try:
-        said = postgres.run_sql(cluster.topology, leader, WAITING).strip()
-    except CitadelleError:  # a primary that is sick is what a restoration may be for
-        return None
-    lasted = timedelta(seconds=cluster.settings.backup_archive_seconds)
-    return datetime.fromtimestamp(float(said), UTC) - lasted if said else None
+def flush_whole(cluster: Cluster) -> None:
+    """As `flush`, and CitadelleError when the last segment was given up."""
+    for problem in dropped(cluster.topology, flush(cluster)):
+        raise CitadelleError(f"WAL au dépôt : {problem}.")
 
 
 def listed(repository: Repository, settings: Settings) -> Table:
@@ -241,11 +202,14 @@ def listed(repository: Repository, settings: Settings) -> Table:
     grid = table("Sauvegardes", "Fin", "Sorte", *sizes, "État", numbers=sizes)
     for one in repository.backups:
         good = "[red]pages abîmées[/]" if one.error else "saine"
+        good = "[red]abîmée[/]" if one.damage else good
         row = (shown(one.stop, settings), NAMES[one.kind])
         grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
     lines = [
         f"Restaurable : du {shown(span.start, settings)} au {shown(span.end, settings)}."
         for span in repository.spans()
     ]
+    if repository.verified:
+        lines.append(f"Relues (pgbackrest verify) le {shown(repository.verified, settings)}.")
     grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"
     return grid

@@ -29,6 +29,7 @@ from citadelle.operate import (
     preflight,
     recreate,
     reload,
+    restoring,
     show,
     status,
     volumes,
@@ -53,6 +54,7 @@ def up(cluster: Cluster) -> Steps:
     journal.refuse(cluster.home, "Démarrer")
     steps = Steps()
     prepare(cluster, steps)
+    restoring.refuse(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
             # The first to come makes the cluster: not a node of the remote datacentre.

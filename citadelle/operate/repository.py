@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -37,6 +36,8 @@ class Backup:
     error: bool
     # PostgreSQL's major version; a repository of an earlier version of the project does not say.
     version: str = ""
+    # Why it cannot be restored, in French.
+    damage: str = ""
 
 
 @dataclass(frozen=True)
@@ -72,11 +73,17 @@ class Repository:
     # When the repository was made, and when somebody last restored from it to see.
     since: datetime | None = None
     drill: Drill | None = None
+    # When `pgbackrest verify` last ran, and what it found beside damaged backups.
+    verified: datetime | None = None
+    damaged_wal: tuple[str, ...] = ()
+    unexplained: bool = False
+    # What docker/backup/mirror.py says of each copy.
+    copies: dict[str, dict[str, Any]] = field(default_factory=dict)
 
     def spans(self) -> list[Span]:
         """Return every time that can be restored, oldest first, those that touch made one."""
         found: list[Span] = []
-        for backup in self.backups:
+        for backup in (one for one in self.backups if not one.damage):
             end = self._reaches(backup)
             if found and backup.stop <= found[-1].end:
                 found[-1] = Span(found[-1].start, max(end, found[-1].end))
@@ -87,7 +94,7 @@ class Repository:
     def _reaches(self, backup: Backup) -> datetime:
         """Return up to when WAL can be replayed on a backup: the next hole, or the newest."""
         for gap in self.gaps:
-            if gap["last"] >= backup.last:
+            if gap["next"] > backup.last + 1:
                 return max(_moment(gap["since"]), backup.stop)
         return max(self.archived or backup.stop, backup.stop)
 
@@ -116,9 +123,12 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
             row["type"],
             _moment(row["start"]),
             _moment(row["stop"]),
-            *(row[name] for name in ("size", "stored", "first", "last", "error", "version")),
+            *(
+                row[name]
+                for name in ("size", "stored", "first", "last", "error", "version", "damage")
+            ),
         )
-        for row in ({"version": ""} | one for one in found["backups"])
+        for row in ({"version": "", "damage": ""} | one for one in found["backups"])
     )
     archived = _moment(found["archived"]) if found["archived"] else None
     silent = failed_at is not None and archived is not None and failed_at > archived.timestamp()
@@ -126,7 +136,16 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
     since = _moment(found["since"]) if found.get("since") else None
     last = found.get("drill")  # a repository of an earlier version says neither
     return Repository(
-        backups, tuple(found["gaps"]), archived, late, since, _drill(last) if last else None
+        backups,
+        tuple(found["gaps"]),
+        archived,
+        late,
+        since,
+        _drill(last) if last else None,
+        verified=_moment(found["verified"]) if found.get("verified") else None,
+        damaged_wal=tuple(found.get("damaged_wal", ())),
+        unexplained=found.get("unexplained", False),
+        copies=found.get("copies", {}),
     )
 
 
@@ -144,6 +163,11 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
         "last_archived": repository.archived.isoformat() if repository.archived else None,
         "archiving_fails_for": repository.failing,
         "last_drill": repository.drill.date.isoformat() if repository.drill else None,
+        "last_verify": repository.verified.isoformat() if repository.verified else None,
+        "damaged": [
+            *(one.label for one in repository.backups if one.damage),
+            *repository.damaged_wal,
+        ],
         "restorable": [
             {"from": span.start.isoformat(), "to": span.end.isoformat()}
             for span in repository.spans()
@@ -178,15 +202,6 @@ def refuse_unreachable(repository: Repository, to: datetime, settings: Settings)
     ]
     nearest = " ; ".join(near) or "il n'y a encore aucune sauvegarde (« invoke backup »)"
     raise CitadelleError(f"Le {shown(to, settings)} n'est pas restaurable : {nearest}.")
-
-
-def refuse_version(
-    repository: Repository, to: datetime, versions: Collection[str], advice: str
-) -> None:
-    """Raise CitadelleError when the data of a moment are of a major version that is not wanted."""
-    bases = [one.version for one in repository.backups if one.stop <= to]
-    if bases and bases[-1] and bases[-1] not in versions:
-        raise CitadelleError(f"Les données d'alors sont de PostgreSQL {bases[-1]} : {advice}.")
 
 
 def shown(moment: datetime, settings: Settings) -> str:

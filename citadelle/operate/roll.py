@@ -16,7 +16,15 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
 from citadelle.model import inventory
 from citadelle.model.cluster import Cluster
-from citadelle.operate import etcd_leader, lifecycle, recreate, reload, status, switchover
+from citadelle.operate import (
+    collations,
+    etcd_leader,
+    lifecycle,
+    recreate,
+    reload,
+    status,
+    switchover,
+)
 from citadelle.operate.node_restart import DRAIN_SECONDS, Roll, restart
 from citadelle.operate.status import Status
 
@@ -76,6 +84,9 @@ def run(
         lifecycle.settle(cluster)
         reload.pg_hba(cluster.topology, cluster.pg)
     etcd_leader.keep_apart(cluster, roll.steps)
+    # Once every PostgreSQL has the same libraries.
+    if not node or not recreate.outdated(cluster) & {*cluster.pg}:
+        collations.ensure(collations.on_primary(cluster), roll.steps)
     return roll
 
 

@@ -239,7 +239,7 @@ def observe(cluster: Cluster) -> Status:
         unfinished=[
             *major.warnings(cluster.home),
             *drilled.warnings(saved),
-            *mirror.warnings(cluster.topology),
+            *mirror.warnings(cluster.topology, saved),
             *overlap.unfinished(cluster.home),
             *pki.ageing(cluster),
         ],

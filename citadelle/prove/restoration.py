@@ -27,16 +27,16 @@ from citadelle.prove.stress.ledger import Entry, WriteOutcome
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.primary import Primary
 from citadelle.prove.stress.run import running
-from citadelle.recovery.copies import Copy
+from citadelle.recovery import target
+from citadelle.recovery.copies import REPLAYED, RESTORED, Copy
 
 # Few clients, slowly: the cluster serves meanwhile.
 LOAD = LoadPlan(threads=2, rate=50)
 # Tables and indexes by their content, as their owners; it looks into every database.
 AMCHECK = ("--all", "--install-missing", "--jobs=2")
-CHECK_SECONDS = 6 * 3600
+CHECK_SECONDS = 7 * 24 * 3600
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 ROWS = "SELECT client, sequence FROM public.citadelle_ledger WHERE run ="
-RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
 
 
 @dataclass
@@ -97,10 +97,13 @@ def apart(cluster: Cluster) -> Iterator[Copy]:
     name = f"{topology.backup[0]}-trial"
     volume = topology.there(f"{cluster.name}_{name}", name)
     copy = Copy(cluster, topology.container(name), volume)
+    if not (known := pgbackrest.state(topology)["backups"]):
+        raise CitadelleError("Aucune sauvegarde : « invoke backup » en prend une.")
+    copy.source.prepare(Steps())
     copy.remove()
     engine.docker("volume", "create", *labels(cluster), copy.volume)
     try:
-        copy.refuse_full("Le cluster écrit sur le même disque.")
+        copy.refuse_full(known[-1]["size"], "Le cluster écrit sur le même disque.")
         yield copy
     finally:
         copy.remove()
@@ -128,10 +131,8 @@ def _write(cluster: Cluster, steps: Steps, seconds: float) -> Written:
 def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
     """Bring the data back, and note in the drill what they lack."""
     s = copy.cluster.settings
-    with steps.step(RESTORED):
-        copy.restore(None)
-    with steps.step(REPLAYED):
-        copy.start()
+    copy.start(target.plan(copy.source, fallback=False))
+    copy.wait(steps)
     with steps.step("Chaque écriture acquittée est cherchée"):
         last = _last(copy)
         drill.loss_seconds = max(0.0, drill.moment.timestamp() - last)

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import subprocess
-from datetime import datetime
+from dataclasses import replace
+from functools import partial
 
+from citadelle.backup import export
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.confined import labels, owned
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import COPY
-from citadelle.operate import backups, show, toolbox
-from citadelle.recovery.copies import Copy
+from citadelle.operate import backups, collations, show, toolbox
+from citadelle.recovery import target
+from citadelle.recovery.copies import FOLDER, Copy, FailedError, Request
 
 # Without translation of addresses, nothing that leaves the copy gets an answer.
 CLOSED = "--opt=com.docker.network.bridge.enable_ip_masquerade=false"
+DELIVERED = f"{FOLDER}/delivered"
+# After a refused table: days later, « hier 18 h » means another moment.
+SEEN = f"{FOLDER}/seen"
 # A dump that is cut short has no COMMIT.
 WHOLE = 'echo "BEGIN;"; "$@"; echo "COMMIT;"'
 
@@ -35,29 +41,64 @@ def exists(cluster: Cluster) -> bool:
     return volume in owned(cluster, "volume", [engine.where(volume)])
 
 
-def bring(cluster: Cluster, to: datetime | None, steps: Steps) -> int:
-    """Restore the data of a moment, or the latest, beside the cluster; return its port there.
+def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
+    """Restore a moment beside the cluster, or attach to that restore; return its port there.
 
     Raises:
-        CitadelleError: before anything is made, when the moment cannot be reached.
+        CitadelleError: when the moment cannot be reached; no copy is left then.
     """
     backups.require(cluster.topology)
-    if exists(cluster):
+    copy = replace(copy_of(cluster), exported=bool(request.export))
+    if copy.request() == request.identity and not _delivered(copy):
+        copy.resume()
+    elif exists(cluster):
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
-    with steps.step("Ce moment est-il au dépôt ?"):
-        # The images of a version have Debian's too.
-        known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
-        backups.reach(cluster, to, known, "les images du cluster ne l'ont pas")
-    copy = copy_of(cluster)
-    engine.docker("network", "create", CLOSED, *labels(cluster), copy.network)
-    engine.docker("volume", "create", *labels(cluster), copy.volume)
-    copy.refuse_full("« invoke restore.drop », puis faites de la place : le cluster y écrit aussi.")
-    with steps.step("Données rendues par le dépôt"):
-        copy.restore(to)
-    with steps.step("WAL rejoué jusqu'à ce moment"):
-        copy.start(f"--publish=127.0.0.1::{cluster.settings.pg_port}")
+    else:
+        try:
+            _start(copy, request, steps)
+        except (CitadelleError, OSError):
+            drop(cluster)
+            raise
+    try:
+        copy.wait(steps)
+    except FailedError as error:
+        drop(cluster)
+        raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
     copy.tell_last_write()
     return port(cluster)
+
+
+def _start(copy: Copy, request: Request, steps: Steps) -> None:
+    cluster = copy.cluster
+    if request.export:
+        export.load(copy.source, request.export, steps)
+    else:
+        copy.source.prepare(steps)
+    with steps.step("Ce moment est-il au dépôt ?"):
+        if not request.export:
+            target.archive_all(cluster, request.to)
+        plan = target.plan(copy.source, request.to)
+        # The images of a version have Debian's too.
+        known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
+        target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
+    engine.docker("volume", "create", *labels(cluster), copy.volume)
+    engine.docker("network", "create", CLOSED, *labels(cluster), copy.network)
+    copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
+    copy.start(plan, request.identity)
+
+
+def deliver(cluster: Cluster, steps: Steps) -> None:
+    """Hand the copy over to people: from now on, it is no restore to attach to."""
+    copy = copy_of(cluster)
+    try:
+        collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
+    except CitadelleError as error:  # its tables can still be read
+        console.print(f"[yellow]⚠[/] Dans la copie : {plain(str(error))}")
+    engine.execute(copy.name, "touch", DELIVERED)
+
+
+def _delivered(copy: Copy) -> bool:
+    return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {SEEN} -mmin +60 || true"))
 
 
 def port(cluster: Cluster) -> int:
@@ -68,7 +109,7 @@ def port(cluster: Cluster) -> int:
 
 def drop(cluster: Cluster) -> None:
     """Remove the copy and its data; what an interrupted command left of it too."""
-    copy_of(cluster).remove()
+    replace(copy_of(cluster), exported=True).remove()
 
 
 def take_back(cluster: Cluster, table: str) -> None:
@@ -92,6 +133,11 @@ def take_back(cluster: Cluster, table: str) -> None:
             source.stdout.close()
         missing = source.stderr.read().decode(errors="replace") if source.stderr else ""
     if source.returncode or taken.returncode:
+        engine.execute(copy_of(cluster).name, "touch", SEEN)
         refused = taken.stderr.decode(errors="replace")
         said = (refused if taken.returncode else missing).strip().splitlines()
-        raise CitadelleError(f"{table} n'est pas revenue : {said[-1] if said else 'sans raison'}")
+        raise CitadelleError(
+            f"{table} n'est pas revenue : {said[-1] if said else 'sans raison'}\nLa copie "
+            f"restaurée reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande la "
+            "réutilise pendant une heure ; « invoke restore.drop » la supprime."
+        )

@@ -7,34 +7,52 @@ to the repository, on whatever machine that is.
 
 from __future__ import annotations
 
-import re
+import json
+import textwrap
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 
+from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, wait_until
-from citadelle.clients import engine, pgbackrest
+from citadelle.base.progress import Steps, console
+from citadelle.clients import engine, jobs, pgbackrest
 from citadelle.clients.confined import Confined, labels, owned
-from citadelle.deploy import compose
+from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import COPY, UID, Role
-from citadelle.operate import backups, repository
-from citadelle.operate.volumes import DATA, PGDATA, refuse_full
+from citadelle.model.roles import UID, Role
+from citadelle.operate import repository, volumes
+from citadelle.operate.volumes import DATA
+from citadelle.recovery import target
+from citadelle.recovery.target import Plan
 
 PRIVATE = ("/tmp", "/run/postgresql")  # noqa: S108  # in the container's own memory
-CONFIGURATION = "--config=/etc/citadelle/pgbackrest.conf"
-# Debian's own: ours (docker/postgres/launch.py) would hold to the cluster's parameters. Of the
-# data's version, which may be that of before an `invoke upgrade`.
-POSTGRES = f"""
-exec "/usr/lib/postgresql/$(cat {PGDATA}/PG_VERSION)/bin/postgres.distrib" "$@"
-"""
-# A large database over a slow disk; a replay of a month of WAL.
-RESTORE_SECONDS = 24 * 3600
-REPLAY_SECONDS = 24 * 3600
-STOP_SECONDS = 300
-# PostgreSQL ends so when nothing was committed after the moment that is asked for: all is there.
-NOTHING_LATER = "recovery ended before configured recovery target was reached"
+# Where docker/backup/restore.py records how far it is.
+FOLDER = f"{DATA}/restauration"
+FRESH = f"rm -rf {FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {FOLDER}"
+RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
+# A shutdown checkpoint.
+STOP_SECONDS = 3600
 LAST_REPLAYED = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp());"
+
+
+class FailedError(CitadelleError):
+    """This restore cannot reach its target: going on with it is of no use."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """A moment, None for the latest, as it was typed; and the export to read, if any."""
+
+    to: datetime | None = None
+    typed: str = ""
+    export: Path | None = None
+
+    @property
+    def identity(self) -> str:
+        """What « the same command » is: « il y a 10 minutes » then keeps its first meaning."""
+        moment = self.typed or str(self.to or "dernier")
+        return f'--to "{moment}"' + (f" --from {self.export}" if self.export else "")
 
 
 @dataclass(frozen=True)
@@ -49,26 +67,29 @@ class Copy:
     volume: str
     network: str = "none"
     pod: str = ""
+    # It reads the temporary repository of an export.
+    exported: bool = False
+
+    @property
+    def source(self) -> Source:
+        """The repository that it reads."""
+        return Source(self.cluster, self.exported)
+
+    @property
+    def image(self) -> str:
+        """Its image, on its machine."""
+        topology = self.cluster.topology
+        return topology.there(images.name(topology, "pg"), self.pod or topology.backup[0])
 
     def _confined(self, *options: str) -> Confined:
-        topology = self.cluster.topology
-        node = topology.backup[0]
         account = f"uid={UID[Role.COPY]},gid={UID[Role.COPY]}"
-        volumes = (
-            (f"conf-{self.pod}:/etc/citadelle:ro",)
-            if self.pod
-            else (
-                f"conf-{node}-{COPY}:/etc/citadelle:ro",
-                f"archive-{node}:/var/lib/pgbackrest/archive:ro",
-                f"backup-{node}:/var/lib/pgbackrest/backup:ro",
-            )
-        )
+        of_pod = [f"--volume={self.cluster.name}_conf-{self.pod}:/etc/citadelle:ro"]
         return Confined(
-            topology.there(compose.image(self.cluster, "pg"), self.pod or node),
+            self.image,
             network=self.network,
             user="postgres",
             options=[
-                *(f"--volume={self.cluster.name}_{volume}" for volume in volumes),
+                *(of_pod if self.pod else self.source.read_only),
                 f"--volume={self.volume}:{DATA}",
                 *(f"--tmpfs={place}:mode=0700,{account}" for place in PRIVATE),
                 f"--shm-size={self.cluster.settings.pg_shm_mb}m",
@@ -78,81 +99,72 @@ class Copy:
             ],
         )
 
-    def refuse_full(self, advice: str) -> None:
-        """Raise CitadelleError when its volume has no room for the last backup."""
-        topology = self.cluster.topology
-        known = repository.read(pgbackrest.state(topology)).backups
-        if not known:
-            raise CitadelleError("Aucune sauvegarde : « invoke backup » en prend une.")
-        image = topology.there(compose.image(self.cluster, "pg"), self.pod or topology.backup[0])
-        refuse_full(image, self.volume, known[-1].size, advice)
+    def refuse_full(self, size: int, advice: str) -> None:
+        """Raise CitadelleError when its volume has no room for so many bytes."""
+        volumes.refuse_full(self.image, self.volume, size, advice)
 
-    def restore(self, to: datetime | None) -> None:
-        """Lay the last backup before a moment down, and say up to when WAL is to be replayed.
+    def start(self, plan: Plan, request: str = "", *, fresh: bool = True) -> None:
+        """Start restoring, in a container that outlives this command; not ``fresh``, go on."""
+        self._remove("container", self.name)
+        if fresh:
+            volumes.run(self.image, self.volume, FRESH)
+        marks = {"copy": "", "request": request, "plan": json.dumps(plan)}
+        # SIGINT: whoever is connected is cut, the data are left whole.
+        options = ["--stop-signal=SIGINT", *labels(self.cluster, **marks)]
+        if not self.pod and self.network != "none":
+            options.append(f"--publish=127.0.0.1::{self.cluster.settings.pg_port}")
+        argv = [*pgbackrest.program("restore"), json.dumps(plan)]
+        closed = ["--listen-addresses="] if self.pod else []
+        self._confined(*options).detach(self.name, *argv, *closed)
+
+    def request(self) -> str | None:
+        """Return what its container was started for; None without one."""
+        if self.name not in owned(self.cluster, "container", [engine.where(self.name)]):
+            return None
+        return self._label("request")
+
+    def _label(self, name: str) -> str:
+        (found,) = engine.inspect("container", self.name)
+        return str(found["Config"]["Labels"].get(f"fr.citadelle.{name}", ""))
+
+    def running(self) -> bool:
+        """Tell whether its container runs."""
+        return bool(engine.inspect("container", self.name)[0]["State"]["Running"])
+
+    def resume(self) -> None:
+        """Go on with the restore that an earlier command started, unless it runs or has failed."""
+        plan = json.loads(self._label("plan"))
+        moment = repository.shown(
+            datetime.fromtimestamp(plan["moment"], UTC), self.cluster.settings
+        )
+        console.print(f"Reprise de la restauration déjà commencée, au {moment}.")
+        if self.running():
+            return
+        with jobs.reports("logs", self.name) as rows:
+            end = jobs.watch(rows, lambda _: None)
+        if not end.get("error") or end["outage"]:
+            self.start(plan, self._label("request"), fresh=False)
+
+    def wait(self, steps: Steps) -> jobs.Row:
+        """Show how far it is, until PostgreSQL serves data that have reached their target.
 
         Raises:
-            CitadelleError: with pgBackRest's reason.
+            FailedError: naming what is lacking, and the last moment that can be had.
+            CitadelleError: when it was cut off, and can be resumed.
         """
-        target = (
-            [f"--target={to:%Y-%m-%d %H:%M:%S.%f%z}", "--type=time", "--target-action=promote"]
-            if to
-            else ["--type=default"]
-        )
-        if to and (timeline := pgbackrest.timeline(self.cluster.topology, to)):
-            target.append(f"--target-timeline={timeline}")
-        words = [CONFIGURATION, f"--stanza={pgbackrest.STANZA}", "--archive-mode=off", "--delta"]
-        # What an interrupted one left: a PostgreSQL that may still run, or seems to.
-        self._remove("container", self.name)
-        self._confined().run("rm", "-f", f"{PGDATA}/postmaster.pid")
-        # By this name the next one finds it, should this command be cut off from its machine.
-        known = self._confined(f"--name={self.name}", *labels(self.cluster, copy=""))
-        try:
-            known.run("pgbackrest", *words, *target, "restore", seconds=RESTORE_SECONDS)
-        except CitadelleError as error:
-            raise CitadelleError(
-                f"Restauration impossible : {backups.reason(str(error))}"
-            ) from None
+        with jobs.reports("logs", "--follow", self.name) as rows:
+            for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
+                with steps.step(title) as tell:
+                    self._refuse_failed(row := jobs.watch(rows, tell, until))
+        return row
 
-    def start(self, *options: str) -> None:
-        """Start PostgreSQL on the data, and wait until everything is replayed."""
-        self._run(*options)
-        if not self._wait():
-            engine.docker("rm", self.name)
-            self._run(*options, target="")
-            self._wait()
-
-    def _run(self, *options: str, target: str | None = None) -> None:
-        words = ["--config-file=/etc/citadelle/restore.conf"]
-        if self.pod:
-            words.append("--listen-addresses=")
-        if target is not None:
-            words += ["-c", f"recovery_target_time={target}"]
-        marks = labels(self.cluster, copy="")
-        # SIGINT: whoever is connected is cut, the data are left whole.
-        own = (f"--name={self.name}", "--detach", "--stop-signal=SIGINT")
-        confined = self._confined(*own, *marks, *options)
-        argv = confined.argv("sh", "-euc", POSTGRES, "postgres", *words)
-        engine.docker(*(word for word in argv if word != "--rm"))
-
-    def _wait(self) -> bool:
-        """Wait until the copy takes writes; return False when it found nothing after its target."""
-        ended: list[str] = []
-
-        def missing() -> str | None:
-            (found,) = engine.inspect("container", self.name)
-            if found["State"]["Status"] == "exited":
-                ended.append(engine.logs(self.name))
-                return None
-            try:
-                waits = self.sql("SELECT pg_is_in_recovery();").strip() == "t"
-            except CitadelleError:
-                return "démarre"
-            return "rejoue le WAL" if waits else None
-
-        wait_until(missing, "Copie restaurée", REPLAY_SECONDS, f"Voir « docker logs {self.name} ».")
-        if ended and NOTHING_LATER not in ended[0]:
-            raise CitadelleError(f"La copie ne démarre pas : {_fatal(ended[0])}")
-        return not ended
+    def _refuse_failed(self, row: jobs.Row) -> None:
+        if not row or row.get("outage"):
+            reason = row.get("error", f"plus de nouvelles de son conteneur ({self.name})")
+            raise CitadelleError(f"Restauration interrompue : {reason}. La même commande reprend.")
+        if row.get("error"):
+            reason = textwrap.shorten(row["error"], 400, placeholder="…")
+            raise FailedError(target.failure(reason, row["reached"], self.cluster.settings))
 
     def last_write(self) -> datetime | None:
         """Return when the last transaction that was replayed had been committed, if one was."""
@@ -171,6 +183,8 @@ class Copy:
         self._remove("container", self.name)
         if not self.pod:
             self._remove("volume", self.volume)
+            for volume in self.source.volumes.values() if self.exported else ():
+                self._remove("volume", volume)
             self._remove("network", self.network)
 
     def _remove(self, kind: str, name: str) -> None:
@@ -202,12 +216,5 @@ class Copy:
         return self._confined().run(program, *arguments, seconds=seconds)
 
     def stop(self) -> None:
-        """Stop PostgreSQL cleanly and remove its container; the data stay."""
+        """Stop PostgreSQL cleanly."""
         engine.docker("stop", f"--time={STOP_SECONDS}", self.name, seconds=STOP_SECONDS + 60)
-        engine.docker("rm", "--force", self.name)
-
-
-def _fatal(log: str) -> str:
-    """Return PostgreSQL's last complaint."""
-    found = re.findall(r"(?:FATAL|PANIC|ERROR): +(.+)", log)
-    return str(found[-1]) if found else log.strip().splitlines()[-1]

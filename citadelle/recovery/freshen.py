@@ -2,44 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 
-from citadelle.base.errors import CitadelleError
+from citadelle.operate import collations
+from citadelle.operate.collations import Ask
 
-# Runs SQL as the superuser in a database, and returns its rows.
-Ask = Callable[[str, str], str]
-
-# Every index of texts of a large database.
-SECONDS = 24 * 3600
-DATABASES = "SELECT datname FROM pg_database WHERE datallowconn;"
-# Objects are named by their numbers: a name may hold anything, a line's end included. Each order is
-# built and run by psql, as the server quotes it.
-LEFTOVERS = r"""
-SELECT pg_catalog.format('DROP INDEX %s', i.indexrelid::pg_catalog.regclass)
-FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
-WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' \gexec
-"""
-# ICU may order some texts otherwise: indexes that follow it are made anew while they serve (those
-# of an exclusion constraint cannot), then the database is said to follow it.
-INDEXES = """
-SELECT x.indexrelid FROM pg_catalog.pg_index x
-JOIN pg_catalog.pg_class c ON c.oid = x.indexrelid
-JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND n.nspname !~ '^pg_' AND EXISTS (
-  SELECT FROM pg_catalog.unnest(x.indcollation) used
-  JOIN pg_catalog.pg_collation k ON k.oid = used
-  JOIN pg_catalog.pg_database d ON d.datname = pg_catalog.current_database()
-  WHERE k.collprovider = 'i' OR (k.collprovider = 'd'
-    AND d.datcollversion <> pg_catalog.pg_database_collation_actual_version(d.oid)));
-"""
-REINDEX = r"""
-SELECT pg_catalog.format('REINDEX INDEX %s %s', CASE WHEN indisexclusion THEN '' ELSE 'CONCURRENTLY'
-  END, indexrelid::pg_catalog.regclass) FROM pg_catalog.pg_index WHERE indexrelid = {} \gexec
-"""
-REFRESH = r"""
-SELECT pg_catalog.format('ALTER DATABASE %I REFRESH COLLATION VERSION',
-  pg_catalog.current_database()) \gexec
-"""
 # Not where an application may have prepared the schema for whoever comes with more rights: it
 # updates those itself.
 EXTENSIONS = """
@@ -55,30 +22,17 @@ FROM pg_catalog.pg_extension WHERE oid = {} \gexec
 """
 
 
-def run(ask: Ask) -> list[str]:
+def run(ask: Ask, tell: Callable[[str], None]) -> tuple[list[str], list[str]]:
     """Make indexes of texts anew, bring extensions and statistics up to date.
 
     Returns:
-        What could not be done, in French: an application's data or code may be in the way.
+        What could not be done, in French: the indexes, then the rest.
     """
-    problems: list[str] = []
-    for name in ask(DATABASES, "postgres").splitlines():
-        ask(LEFTOVERS, name)
-        indexes = (REINDEX.format(int(number)) for number in ask(INDEXES, name).split())
-        failed = [*_refused(ask, name, indexes)]
-        if not failed:
-            ask(REFRESH, name)
+    indexes: list[str] = []
+    others: list[str] = []
+    for name in ask(collations.DATABASES, "postgres").splitlines():
+        indexes += collations.rebuild(ask, name, tell, upgraded=True)
         extensions = (UPDATE.format(int(number)) for number in ask(EXTENSIONS, name).split())
         # Statistics call the functions of indexes too; those left out come with autovacuum.
-        orders = [*extensions, "ANALYZE (SKIP_LOCKED);"]
-        problems += [*failed, *_refused(ask, name, orders)]
-    return problems
-
-
-def _refused(ask: Ask, database: str, orders: Iterable[str]) -> Iterator[str]:
-    """Give each order, and yield the refusals."""
-    for order in orders:
-        try:
-            ask(order, database)
-        except CitadelleError as error:
-            yield f"{database} : {str(error).splitlines()[0]}"
+        others += collations.refused(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
+    return indexes, others

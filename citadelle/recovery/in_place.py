@@ -6,17 +6,30 @@ Also « everything burnt »: from the repository, ``.env`` and the certificates 
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 
+from citadelle.backup import export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import etcd, pgbackrest
+from citadelle.clients import etcd
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import images
+from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import accounts, backups, journal, lifecycle, repository
+from citadelle.operate import (
+    accounts,
+    backups,
+    collations,
+    journal,
+    lifecycle,
+    preflight,
+    repository,
+    restoring,
+)
+from citadelle.operate.restoring import CANCELLING, RESTORING, SETTLED
 from citadelle.operate.volumes import DATA, OWN, PGDATA, refuse_full, within
-from citadelle.recovery.copies import Copy
+from citadelle.recovery import target
+from citadelle.recovery.copies import Copy, FailedError, Request
+from citadelle.recovery.target import Plan
 
 # The name says how far it is: data put aside by a restoration under way are never overwritten when
 # it is taken up again, and never taken for those of one that has ended.
@@ -25,6 +38,13 @@ PUT_ASIDE = f"""
 if [ ! -e {PENDING} ]; then
   if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
 fi
+"""
+# Bytes that an interrupted restore has already taken.
+TAKEN = f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
+PUT_BACK = f"""
+if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {OWN}; fi
+if [ -e {PGDATA}/standby.signal ]; then echo replica
+elif [ -e {PGDATA}/PG_VERSION ]; then echo primary; fi
 """
 # A replica starts from nothing: its copy comes from the primary.
 EMPTY = f"rm -rf {PGDATA}"
@@ -39,18 +59,67 @@ touch "pg_wal/archive_status/$(basename "$newest").ready"
 """
 
 
-def run(
-    cluster: Cluster, to: datetime | None, confirm: Callable[[str], None], steps: Steps
-) -> None:
-    """Go back to a moment, the latest possible if none is said; replicas follow.
+def copy_of(cluster: Cluster) -> Copy:
+    """Return what restores the data of the next primary, in its pod."""
+    topology = cluster.topology
+    node = restoring.node(cluster)
+    name, own = topology.container(f"{node}-restore"), f"{cluster.name}_data-{node}"
+    return Copy(cluster, name, own, f"container:{topology.container(f'{node}-net')}", node)
+
+
+def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
+    """Go back to a moment, or attach to that restore; replicas follow.
 
     Raises:
-        CitadelleError: before any data are touched when the moment cannot be reached, the disk is
-            too small for both, or data put aside by another restoration are still there.
+        CitadelleError: before anything is touched when the moment is known to be out of reach, the
+            disk is too small for both, or data put aside by another restoration are still there;
+            with today's data serving again when the replay does not reach it.
     """
     backups.require(cluster.topology)
     journal.refuse(cluster.home, "Restaurer")
-    lifecycle.prepare(cluster, steps)
+    copy = copy_of(cluster)
+    preflight.check(cluster)
+    if request.export:
+        export.load_images(cluster, request.export, steps)
+    copy.source.prepare(steps)
+    record = restoring.read(cluster)
+    if record == (SETTLED, request.identity):
+        lifecycle.prepare(cluster, steps)
+        _serve(copy, steps)
+        return
+    if record.stage in (SETTLED, CANCELLING):
+        restoring.refuse(cluster)
+    _restore(copy, request, confirm, steps)
+    _settle(copy, request, steps)
+    _serve(copy, steps)
+
+
+def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
+    cluster = copy.cluster
+    if copy.request() == request.identity == restoring.read(cluster).request:
+        if not copy.running():
+            lifecycle.prepare(cluster, steps)
+        copy.resume()
+    else:
+        plan = _plan(copy, request, steps)
+        confirm(repository.shown(datetime.fromtimestamp(plan["moment"], UTC), cluster.settings))
+        _start(copy, request, plan, steps)
+    try:
+        copy.wait(steps)
+    except FailedError as error:
+        try:
+            after = cancel(cluster, steps)
+        except CitadelleError as other:
+            after = f"Les données d'avant ne sont pas revenues en service : {other}"
+        raise CitadelleError(f"{error}\n{after}") from None
+
+
+def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
+    """Return what will be done; no container of the cluster is touched."""
+    cluster = copy.cluster
+    if request.export:
+        export.load(copy.source, request.export, steps)
+    delivery.create_volumes(cluster)
     if Patroni(cluster).leader():
         # Of one that was cut short once its primary served: never taken for those of this one.
         _end(cluster)
@@ -60,40 +129,93 @@ def run(
             "restore.forget » les supprime d'abord. Interrompue, elle se termine par « invoke up »."
         )
     with steps.step("Ce moment est-il au dépôt ?"):
+        target.archive_all(cluster, request.to)
+        plan = target.plan(copy.source, request.to)
         advice = "retrouvez-les à côté du cluster (--aside)"
-        moment = backups.reach(cluster, to, [cluster.settings.pg_major], advice)
-        _refuse_full(cluster)
-    confirm(repository.shown(moment, cluster.settings))
-    _replace(cluster, to, steps)
+        target.refuse_version(plan, [cluster.settings.pg_major], advice)
+        _refuse_full(cluster, plan["size"])
+    return plan
 
 
-def _replace(cluster: Cluster, to: datetime | None, steps: Steps) -> None:
-    node = next(n for n in cluster.pg if not cluster.topology.is_remote(n))
+def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
+    cluster = copy.cluster
+    lifecycle.prepare(cluster, steps)
     with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
+        if request.to is None:
+            target.archive_all(cluster, None)
         lifecycle.stop_postgres(cluster)
+        if request.to is None:  # with what was written since the question
+            try:
+                plan = target.plan(copy.source)
+            except CitadelleError as error:
+                raise CitadelleError(f"{error}\n« invoke up » relance le cluster.") from None
+        copy.remove()
+        restoring.write(cluster, RESTORING, request.identity)
         for each in cluster.pg:
-            within(cluster, each, "\n".join([PUT_ASIDE, EMPTY if each != node else "", OWN]))
-    topology = cluster.topology
-    own, name = f"{cluster.name}_data-{node}", f"{node}-restore"
-    network = f"container:{topology.container(f'{node}-net')}"
-    copy = Copy(cluster, topology.container(name), own, network, node)
-    with steps.step(f"{node} : données rendues par le dépôt"):
-        copy.restore(to)
-    with steps.step(f"{node} : WAL rejoué jusqu'à ce moment"):
-        copy.start()
-        copy.tell_last_write()
+            within(cluster, each, "\n".join([PUT_ASIDE, EMPTY if each != copy.pod else "", OWN]))
+        copy.start(plan, request.identity)
+
+
+def _settle(copy: Copy, request: Request, steps: Steps) -> None:
+    cluster = copy.cluster
+    copy.tell_last_write()
+    with steps.step("Comptes du cluster, arrêt propre"):
         # The passwords were those of then: Patroni would not get in.
         accounts.ensure_roles(cluster.topology, copy.sql)
         copy.stop()
         copy.run("sh", "-euc", SETTLE)
-    with steps.step(f"{node} : primaire"):
         etcd.forget_primary(cluster)
-        lifecycle.start_primary(cluster, node)
+        restoring.write(cluster, SETTLED, request.identity)
+
+
+def _serve(copy: Copy, steps: Steps) -> None:
+    cluster = copy.cluster
+    with steps.step(f"{copy.pod} : primaire"):
+        copy.remove()
         # From now on it may be written to: another restoration would have to keep that too.
         _end(cluster)
+        try:
+            lifecycle.start_primary(cluster, copy.pod)
+        except CitadelleError:
+            restoring.write(cluster, "")  # another moment may be asked for
+            raise
+        restoring.write(cluster, "")
+    try:
+        collations.ensure(collations.on_primary(cluster), steps)
+    except CitadelleError:
+        _complete(cluster, steps)
+        raise
+    _complete(cluster, steps)
+
+
+def _complete(cluster: Cluster, steps: Steps) -> None:
     steps.durations += lifecycle.up(cluster).durations
     with steps.step("Sauvegarde de ce nouveau départ") as tell:
         backups.take(cluster, "diff", tell)
+
+
+def cancel(cluster: Cluster, steps: Steps) -> str:
+    """Give up an unfinished restore, and serve the data of before; return what happened, in French.
+
+    Raises:
+        CitadelleError: when there is none, or a primary serves: it may have been written to.
+    """
+    copy = copy_of(cluster)
+    if restoring.read(cluster).stage not in (RESTORING, CANCELLING) or Patroni(cluster).leader():
+        raise CitadelleError("Aucune restauration inachevée : rien n'a été touché.")
+    with steps.step("Données d'avant la restauration remises en place"):
+        restoring.write(cluster, CANCELLING)
+        copy.remove()
+        roles = {node: within(cluster, node, PUT_BACK).strip() for node in cluster.pg}
+        restoring.write(cluster, "")
+    if not any(roles.values()):
+        return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
+    if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:
+        # It stopped last: a replica that came first could lack its last commits.
+        lifecycle.prepare(cluster, steps)
+        lifecycle.start_primary(cluster, primaries[0])
+    steps.durations += lifecycle.up(cluster).durations
+    return "Le cluster sert de nouveau ses données d'avant la restauration."
 
 
 def _end(cluster: Cluster) -> None:
@@ -102,15 +224,15 @@ def _end(cluster: Cluster) -> None:
         within(cluster, node, ENDED)
 
 
-def _refuse_full(cluster: Cluster) -> None:
+def _refuse_full(cluster: Cluster, size: int) -> None:
     """Raise CitadelleError when today's data and those of then do not fit beside each other."""
-    needed = repository.read(pgbackrest.state(cluster.topology)).backups[-1].size
     advice = (
         "Les données d'aujourd'hui y restent : faites de la place, ou retrouvez celles d'alors à "
         "côté (--aside)."
     )
     for node in cluster.pg:
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
+        needed = size - int(within(cluster, node, TAKEN))
         refuse_full(image, f"{cluster.name}_data-{node}", needed, advice)
 
 

@@ -7,12 +7,12 @@ from functools import partial
 
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, pgbackrest
+from citadelle.clients import engine
 from citadelle.clients.confined import labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, recreate, repository, volumes
-from citadelle.recovery import freshen, upgrade
+from citadelle.operate import backups, collations, recreate, volumes
+from citadelle.recovery import freshen, target, upgrade
 from citadelle.recovery.copies import Copy
 from citadelle.recovery.pg_upgrade import Files
 
@@ -45,23 +45,25 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     name = cluster.topology.container(node)
     copy, next_one = Copy(cluster, name, volume), Copy(new, name, volume)
     image = new.topology.there(images.name(new.topology, "pg"), node)
-    size = repository.read(pgbackrest.state(cluster.topology)).backups[-1].size
+    backups.flush_whole(cluster)
+    plan = target.plan(copy.source)
+    size = plan["size"]
     copy.remove()
     engine.docker("volume", "create", *labels(cluster), volume)
     try:
         volumes.refuse_full(image, volume, size, "La copie d'essai y va : faites de la place.")
-        with steps.step("Copie de la dernière sauvegarde"):
-            backups.flush(cluster)
-            copy.restore(None)
-            copy.start()
-            copy.stop()
+        copy.start(plan)
+        copy.wait(steps)
+        copy.stop()
         with steps.step(UPGRADED):
             data = Files(new, image, volume)
             data.upgrade(cluster.settings.pg_major, version)
             data.take()
-        next_one.start()
-        with steps.step(FRESHENED):
-            refused = freshen.run(partial(next_one.sql, seconds=freshen.SECONDS))
+        next_one.start(plan, fresh=False)
+        next_one.wait(Steps())
+        with steps.step(FRESHENED) as tell:
+            indexes, refused = freshen.run(partial(next_one.sql, seconds=collations.SECONDS), tell)
+            collations.refuse(indexes, f"invoke upgrade --to {version} --rehearse")
     finally:
         copy.remove()
     return Rehearsal(size, dict(steps.durations), refused)

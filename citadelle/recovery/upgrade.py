@@ -19,6 +19,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.operate import (
     backups,
+    collations,
     containers,
     lifecycle,
     major,
@@ -99,7 +100,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> None:
             relaunch.wait_reader(new, held, steps)
     else:
         relaunch.follow(new, change.before, {change.kept: FORMER}, steps)
-    _settle(new, steps)
+    _settle(new, steps, f"invoke upgrade --to {version}")
     major.save(cluster.home, dataclasses.replace(change, stage=Stage.KEPT))
 
 
@@ -138,7 +139,7 @@ def back(cluster: Cluster, steps: Steps) -> None:
             # Its machine died at work.
             _files(old, change).undo(change.before)
         relaunch.follow(old, change.to, {}, steps)
-    _settle(old, steps)
+    _settle(old, steps, "invoke upgrade --back")
     major.forget(cluster.home)
 
 
@@ -229,19 +230,12 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
     data.take()
 
 
-def _settle(cluster: Cluster, steps: Steps) -> None:
+def _settle(cluster: Cluster, steps: Steps, again: str) -> None:
     """Do what clients need not wait for; indexes first, which may not be in order."""
     lifecycle.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
-    leader = Patroni(cluster).require_leader()
-
-    def ask(sql: str, database: str) -> str:
-        return postgres.run_sql(
-            cluster.topology, leader, sql, database=database, seconds=freshen.SECONDS
-        )
-
-    with steps.step("Index de textes, extensions, statistiques"):
-        problems = freshen.run(ask)
+    with steps.step("Index de textes, extensions, statistiques") as tell:
+        indexes, problems = freshen.run(collations.on_primary(cluster), tell)
     with steps.step("Réplicas copiés du primaire") as tell:
         lifecycle.wait_replicas(cluster, tell)
     steps.durations += lifecycle.up(cluster).durations
@@ -250,3 +244,4 @@ def _settle(cluster: Cluster, steps: Steps) -> None:
             backups.take(cluster, "full", tell)
     for problem in problems:
         console.print(f"[yellow]![/] {plain(problem)}")
+    collations.refuse(indexes, again)

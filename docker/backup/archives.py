@@ -10,10 +10,13 @@ import json
 import os
 import re
 import subprocess
+import time
 from collections.abc import Iterator
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
+
+import wal_index
+from wal_index import Range, number
 
 ARCHIVE = Path("/var/lib/pgbackrest/archive/main")
 # Beside the backups, not the archives: a stolen PostgreSQL writes there what it likes.
@@ -22,23 +25,28 @@ BACKUPS = Path("/var/lib/pgbackrest/backup/main")
 MADE = BACKUPS / "made"
 # Here, and not on an operator's machine: the supervision and every operator are told.
 DRILL = BACKUPS / "drill.json"
-PGBACKREST = ["pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", "--stanza=main"]
-# A segment's name: timeline, then its number in two parts, of 256 segments each (16 MiB). Not what
-# is still being written, « ….pgbackrest.tmp ».
-SEGMENT = re.compile(r"[0-9A-F]{16}000000[0-9A-F]{2}-[^.]+(\.\w+)?")
+# What integrity.py last found: by the names of the files, and by reading them.
+CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
+# What mirror.py says of its copies.
+COPIES = Path("/var/lib/copies")
+STORED_LETTERS = 2**24
+CONFIGURATION = "/etc/citadelle/pgbackrest.conf"
+PGBACKREST = ["pgbackrest", f"--config={CONFIGURATION}", "--stanza=main"]
+LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
+# Each is a connection, and the packet filters count them (citadelle/deploy/context.py).
+MOST_PROCESSES = 8
+# Segments are archived in parallel: a gap this young may only be one that is on its way.
+IN_FLIGHT_SECONDS = 3
 HISTORY = re.compile(r"[0-9A-F]{8}\.history")
 HISTORY_BYTES = 2**20
 # Why a timeline begins, where somebody chose a moment; the others begin with a new primary.
-RESTORED = re.compile(r"\t(?:before|after) \d")
+RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
 # For each history file, whether it says so; they never change.
 HISTORIES = BACKUPS / "histories.json"
 # More segments than any cluster writes: what comes after a return in time is numbered from the
 # next multiple on, for WAL's own numbers come again. The same for another version of PostgreSQL,
 # which cannot replay what came before.
 RETURN, VERSION = 1 << 48, 1 << 64
-# An archive's folder: « 18-2 » is the second version that this repository has known, or the way
-# back to one. A stolen PostgreSQL may have made others.
-FOLDER = re.compile(r"\d+-(\d{1,6})")
 # pgBackRest could not read its own repository: another key, or another account.
 UNREADABLE = 99
 GARBLED = ("[FormatError]", "[CryptoError]")
@@ -62,15 +70,41 @@ def info() -> dict[str, Any]:
     return found
 
 
-def returns() -> list[tuple[float, int]]:
-    """Return when somebody went back in time, and the timeline that began with it; oldest first."""
-    told = json.loads(HISTORIES.read_text()) if HISTORIES.exists() else {}
+def processes() -> str:
+    """Return pgBackRest's option for as many processes as the machine has cores."""
+    return f"--process-max={min(max(len(os.sched_getaffinity(0)), 2), MOST_PROCESSES)}"
+
+
+def copied(command: str) -> dict[str, int]:
+    """Return the bytes that a backup or a restore has done, and their total, from its lock."""
+    found = next(map(stored, LOCKS.glob(f"main-{command}*.lock")), {})
+    return {"done": found.get("szCplt", 0), "total": found.get("sz", 0)}
+
+
+def stored(path: Path) -> dict[str, Any]:
+    """Return a JSON object that another container may have written; empty for anything else."""
+    try:
+        with open(path, opener=lambda p, f: os.open(p, f | os.O_NOFOLLOW | os.O_NONBLOCK)) as file:
+            found = json.loads(file.read(STORED_LETTERS))
+    except (OSError, ValueError, TypeError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def returns() -> list[tuple[float, int, int]]:
+    """Return when somebody went back in time, the timeline that began, and its version."""
+    told = stored(HISTORIES)
     histories = ((path, at) for path, at in arrived("*/*.history") if HISTORY.fullmatch(path.name))
     files = {str(path.relative_to(ARCHIVE)): at for path, at in histories}
     if new := files.keys() - told.keys():
         told |= {name: chosen for name in new if (chosen := _chosen(name)) is not None}
-        replace(HISTORIES, json.dumps(told))
-    return sorted((at, int(Path(name).stem, 16)) for name, at in files.items() if told.get(name))
+        with contextlib.suppress(OSError):  # a restore only reads the repository
+            replace(HISTORIES, json.dumps(told))
+    return sorted(
+        (at, int(Path(name).stem, 16), wal_index.version(Path(name).parent.name))
+        for name, at in files.items()
+        if told.get(name)
+    )
 
 
 def arrived(pattern: str) -> Iterator[tuple[Path, float]]:
@@ -83,20 +117,20 @@ def arrived(pattern: str) -> Iterator[tuple[Path, float]]:
             yield path, path.stat().st_mtime
 
 
-def _chosen(name: str) -> bool | None:
-    """Tell whether a history file's last line says that somebody chose a moment.
-
-    None when it cannot be read: a stolen PostgreSQL may have sent it.
-    """
-    if (ARCHIVE / name).stat().st_size > HISTORY_BYTES:
+def history(name: str) -> str | None:
+    """Return a history file; None when it cannot be read: a stolen PostgreSQL may have sent it."""
+    if not (ARCHIVE / name).is_file() or (ARCHIVE / name).stat().st_size > HISTORY_BYTES:
         return None
     file = f"{ARCHIVE.relative_to(ARCHIVE.parents[1])}/{name}"
     # No error of ours: one bad file must not end what takes the backups.
     said = subprocess.run([*PGBACKREST, "repo-get", file], stdout=subprocess.PIPE, check=False)
-    if said.returncode:
-        return None
-    last = said.stdout.decode(errors="replace").rstrip().rpartition("\n")[2]
-    return bool(RESTORED.search(last))
+    return None if said.returncode else said.stdout.decode(errors="replace")
+
+
+def _chosen(name: str) -> bool | None:
+    """Tell whether a history file's last line says that somebody chose a moment."""
+    text = history(name)
+    return None if text is None else bool(RESTORED.search(text.rstrip().rpartition("\n")[2]))
 
 
 def place(number: int, at: float, returned: list[float], version: int) -> int:
@@ -104,49 +138,69 @@ def place(number: int, at: float, returned: list[float], version: int) -> int:
     return number + RETURN * sum(moment <= at for moment in returned) + VERSION * version
 
 
-def segments(returned: list[float]) -> dict[int, float]:
-    """Return each archived segment's place, whatever its timeline, and when it arrived."""
-    found: dict[int, float] = {}
-    for path, at in arrived("*/*/*"):
-        if SEGMENT.fullmatch(path.name):
-            where = place(number(path.name), at, returned, version(path.parents[1]))
-            found[where] = max(found.get(where, 0.0), at)
-    return found
-
-
-def version(folder: Path) -> int:
-    """Return the number of the version whose WAL a folder holds."""
-    found = FOLDER.fullmatch(folder.name)
-    return int(found[1]) if found else 0
-
-
-def gaps(found: dict[int, float]) -> Iterator[dict[str, float]]:
-    """Yield what is missing between two segments: nothing can be replayed across it."""
-    for before, after in pairwise(sorted(found)):
-        missing = after > before + 1 and after // RETURN == before // RETURN
-        if missing or after // VERSION != before // VERSION:
-            yield {"last": before, "next": after, "since": found[before], "until": found[after]}
-
-
-def number(wal: str) -> int:
-    """Return the number of a segment by its name."""
-    return int(wal[8:16], 16) * 256 + int(wal[22:24], 16)
+def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
+    """Yield what nothing can be replayed across: missing segments, or a change of version."""
+    before, since, timeline = None, 0.0, 0
+    for after, one in sorted((place(r.first, r.since, returned, r.version), r) for r in found):
+        if before is not None:
+            missing = after > before + 1 and after // RETURN == before // RETURN
+            if missing or after // VERSION != before // VERSION:
+                gap = {"last": before, "next": after, "since": since, "until": one.since}
+                first = wal_index.name(timeline, before % RETURN + 1) if missing else None
+                yield gap | {"segment": first}
+        if before is None or after + one.last - one.first >= before:
+            before, since, timeline = after + one.last - one.first, one.until, one.timeline
 
 
 def state() -> dict[str, Any]:
     """Return what `invoke status` and `invoke backup.list` show."""
-    returned = [at for at, _ in returns()]
-    found, known = segments(returned), info()
+    returned = [at for at, *_ in returns()]
+    found, known = wal_index.ranges(ARCHIVE), info()
+    holes = [*gaps(found, returned)]
+    if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
+        time.sleep(IN_FLIGHT_SECONDS)
+        again = gaps(wal_index.ranges(ARCHIVE), returned)
+        holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
     versions = {one["id"]: one["version"] for one in known["db"]}
+    rows = [_row(backup, versions, returned) for backup in known["backup"]]
+    verified = stored(VERIFIED)
+    damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
+    unreadable = [found for name in verified.get("wal", ()) for found in arrived(name)]
+    for path, at in unreadable:
+        where = place(number(path.name), at, returned, wal_index.version(path.parents[1].name))
+        gap = {"last": where - 1, "next": where + 1, "since": at, "until": at}
+        holes.append(gap | {"segment": path.name[:24]})
     return {
-        "backups": [_row(backup, versions, returned) for backup in known["backup"]],
+        "backups": [row | {"damage": _damage(row, damaged)} for row in rows],
         # Of the PostgreSQL whose WAL it takes.
         "version": known["db"][-1]["version"] if known["db"] else None,
-        "gaps": list(gaps(found)),
-        "archived": max(found.values(), default=None),
+        "gaps": sorted(holes, key=lambda gap: gap["last"]),
+        "archived": max((one.until for one in found), default=None),
+        "lsn": (max(found).last + 1) * wal_index.SEGMENT_BYTES if found else None,
         "since": float(MADE.read_text()) if MADE.exists() else None,
         "drill": json.loads(DRILL.read_text()) if DRILL.exists() else None,
+        "verified": verified.get("date"),
+        "unexplained": verified.get("unexplained", False),
+        "damaged_wal": [path.name[:24] for path, _ in unreadable],
+        "copies": {kind: _copy(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
     }
+
+
+def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
+    """Return, in French, why a backup cannot be restored."""
+    inherited = (f"elle dépend de {label}" for label in row["needs"] if label in damaged)
+    return damaged.get(row["label"]) or next(inherited, "")
+
+
+def _copy(told: dict[str, Any]) -> dict[str, Any]:
+    """Return what is believed of a container that talks to a server outside."""
+
+    def bounded(name: str) -> float:
+        value = told.get(name)
+        return value if isinstance(value, int | float) and 0 < value <= time.time() else 0
+
+    texts = {name: ascii(told.get(name, "")).strip("'\"")[:400] for name in ("lock", "error")}
+    return texts | {"date": bounded("date"), "days": bounded("days")}
 
 
 def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]) -> dict[str, Any]:
@@ -164,16 +218,11 @@ def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]
         "last": place(number(wal["stop"]), stop, returned, database),
         "error": bool(backup["error"]),
         "version": versions[database],
+        "database": database,
+        "needs": backup["reference"] or [],
+        "wal": wal["stop"],
+        "lsn": backup["lsn"]["stop"],
     }
-
-
-def timeline(moment: float) -> int | None:
-    """Return the timeline to follow back to a moment, unless it is the latest.
-
-    Whoever restored the whole cluster gave up what had been written since the moment that he chose:
-    another timeline went on from there. That was lived on the one before, and is still here.
-    """
-    return next((began - 1 for at, began in returns() if at >= moment), None)
 
 
 def replace(path: Path, text: str) -> None:

@@ -11,21 +11,23 @@ import contextlib
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 import textwrap
 import time
-from collections.abc import Iterator, Sequence
-from datetime import datetime
+from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from archives import ARCHIVE, PGBACKREST, SEGMENT, arrived, info, number, replace, version
+import restore_plan
+from archives import info, replace, state
 from keeper import TOLD, next_due
+from restore import Restore, RestoreError
 
 DATA = TOLD.parent / "pgdata"
+FOLDER = TOLD.parent / "restore"
 # Since when drills are made here: the first one waits for its appointment like the others.
 SINCE = TOLD.parent / "since"
 SOCKET = "/run/postgresql"
@@ -37,7 +39,6 @@ LOOK_SECONDS = 0.2
 RETRY_SECONDS = 3600
 # Beside the data: the WAL that is replayed; and what others on this disk always find free.
 ROOM, RESERVE = 2 * 2**30, 2**30
-SEGMENT_SIZE = 16 * 2**20
 REASON_WIDTH = 240
 # Of each session, whatever the databases' and roles' own settings say: nothing of an application's
 # is called by its bare name, nothing ends a long check, and the audit's trail stays out of the log.
@@ -91,15 +92,18 @@ def drill(user: str) -> dict[str, object]:
     erase()  # what an interrupted one left
     try:
         refuse_untried()
-        last = newest()
-        run(*PGBACKREST, f"--pg1-path={DATA}", "--archive-mode=off", "restore")
-        with served(user):
+        FOLDER.mkdir()
+        plan = restore_plan.plan(state(), None, fallback=False)
+        restore = Restore(plan, DATA, FOLDER, lambda **_: refuse_low())
+        restore.files()
+        with restore.served("--listen-addresses=", "--ssl=off", f"--port={PORT}"):
             serving = time.monotonic() - start
-            refuse_hole(last, user)
             run(program("pg_amcheck"), *login(user), "--all", "--install-missing")
         run(program("pg_checksums"), "--check", f"--pgdata={DATA}")
-    except UnusableError as error:
-        problems = [str(error)]
+    except (UnusableError, RestoreError, OSError) as error:
+        problems = [textwrap.shorten(str(error), 2 * REASON_WIDTH)]
+        if reached := getattr(error, "reached", None):
+            problems[0] += f" ; dernier moment restaurable : {datetime.fromtimestamp(reached, UTC)}"
     finally:
         erase()
     return {"date": time.time(), "seconds": serving, "problems": problems}
@@ -107,7 +111,8 @@ def drill(user: str) -> dict[str, object]:
 
 def erase() -> None:
     """Leave nothing of the data."""
-    shutil.rmtree(DATA, ignore_errors=True)
+    for folder in (DATA, FOLDER):
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def refuse_untried() -> None:
@@ -136,53 +141,6 @@ def refuse_low() -> None:
         raise UntriedError("interrompu : la place manque pour la copie")
 
 
-def newest() -> int | None:
-    """Return the number of the last archived segment, up to which WAL must be replayed.
-
-    None when nobody can say: of a timeline that has just begun, none has arrived.
-    """
-    folder = max(ARCHIVE.glob("*-*"), key=version).name
-    names = [path.name for path, _ in arrived(f"{folder}/*/*") if SEGMENT.fullmatch(path.name)]
-    timelines = [path.stem for path, _ in arrived(f"{folder}/*.history")]
-    last = max(names, default="")
-    return number(last) if last and last[:8] >= max(timelines, default="") else None
-
-
-def refuse_hole(last: int | None, user: str) -> None:
-    """Raise UnusableError when replaying ended before the last archived segment: one is missing."""
-    # Where the last record ends: of a segment that is full, at the first byte of the next.
-    end = int(sql("SELECT pg_last_wal_replay_lsn() - '0/0';", user))
-    if last is not None and (end - 1) // SEGMENT_SIZE < last:
-        raise UnusableError("WAL interrompu : ce qui a été archivé ensuite ne revient pas")
-
-
-@contextlib.contextmanager
-def served(user: str) -> Iterator[None]:
-    """Have PostgreSQL replay all WAL and serve its socket; stop it cleanly."""
-    server = subprocess.Popen(
-        # Debian's own: ours (docker/postgres/launch.py) would hold to the cluster's parameters.
-        [
-            program("postgres.distrib"),
-            "--config-file=/etc/citadelle/restore.conf",
-            f"--data-directory={DATA}",
-            "--listen-addresses=",
-            "--ssl=off",
-            f"--port={PORT}",
-        ]
-    )
-    try:
-        # Its exit code is the answer: not yet.
-        while subprocess.run(["pg_isready", "--quiet", *login(user)], check=False).returncode:
-            if server.poll() is not None:
-                raise UnusableError("PostgreSQL ne démarre pas sur les données rendues")
-            refuse_low()
-            time.sleep(LOOK_SECONDS)  # it replays WAL, and will say when it is ready
-        yield
-    finally:
-        server.send_signal(signal.SIGINT)
-        server.wait()
-
-
 def program(name: str) -> str:
     """Return a program of the data's version: the image may have a later one too."""
     return f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin/{name}"
@@ -191,13 +149,6 @@ def program(name: str) -> str:
 def login(user: str) -> Sequence[str]:
     """Return how a program enters."""
     return (f"--host={SOCKET}", f"--port={PORT}", f"--username={user}")
-
-
-def sql(query: str, user: str) -> str:
-    """Return the only value that a query gives."""
-    options = ("--no-psqlrc", "--tuples-only", "--no-align", f"--command={query}", "postgres")
-    # What comes before it is a notice.
-    return run(program("psql"), *login(user), *options).splitlines()[-1]
 
 
 def run(*argv: str) -> str:

@@ -1,6 +1,6 @@
 """Takes the backups of /etc/citadelle/schedule.ini when they are due.
 
-``state`` says what there is, ``timeline`` which one leads back to a moment; ``drilled`` keeps
+``state`` says what there is, ``check`` looks for the files of every backup; ``drilled`` keeps
 what came out of the last backup that was restored to see.
 
 Runs beside the repository, for nobody's machine has to be on at two in the morning. Nothing is
@@ -23,7 +23,9 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from archives import BACKUPS, DRILL, MADE, PGBACKREST, replace, state, timeline
+import integrity
+import jobs
+from archives import BACKUPS, CHECKED, DRILL, MADE, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # For another account, to which the content of the repository is not readable.
@@ -36,6 +38,10 @@ TOLD_LETTERS = 4096
 STANDS_FOR = {"full": ("full",), "diff": ("full", "diff"), "incr": ("full", "diff", "incr")}
 TICK_SECONDS = 20
 BUSY_SECONDS = 86400
+# Between two looks for missing files, and two tries of a verification that fails.
+CHECK_SECONDS = 3600
+# Each is a series.
+MEASURED_GAPS = 10
 # After one that failed: soon, for the cause may be over (a new primary, a repository that
 # restarted); then twice as long each time, for the cluster may need somebody first.
 RETRY_SECONDS, RETRY_SECONDS_AT_MOST = 60, 600
@@ -101,7 +107,27 @@ def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, bu
             f"citadelle_drill_last_timestamp_seconds {drill['date']:.0f}",
             f"citadelle_drill_problems {len(drill['problems'])}",
         ]
-    replace(MEASURES, "".join(f"{line}\n" for line in lines))
+    replace(MEASURES, "".join(f"{line}\n" for line in (*lines, *soundness(known))))
+
+
+def soundness(known: dict[str, Any]) -> Iterator[str]:
+    """Yield the measures of what is missing or damaged, and of the copies."""
+    if known["lsn"]:
+        yield f"citadelle_archive_lsn_bytes {known['lsn']}"
+    oldest = min((backup["last"] for backup in known["backups"]), default=float("inf"))
+    holes = {g["segment"]: g for g in known["gaps"] if g["segment"] and g["next"] > oldest}
+    for name, gap in [*holes.items()][-MEASURED_GAPS:]:
+        yield f'citadelle_archive_gap_segments{{segment="{name}"}} {gap["next"] - gap["last"] - 1}'
+    damaged = sum(bool(backup["damage"]) for backup in known["backups"])
+    damaged += len(known["damaged_wal"]) + known["unexplained"]
+    yield f"citadelle_repository_damaged {damaged}"
+    yield f"citadelle_verify_last_timestamp_seconds {known['verified'] or known['since']:.0f}"
+    for kind, copy in known["copies"].items():
+        last = copy["date"] or known["since"]
+        yield f'citadelle_copy_last_timestamp_seconds{{copie="{kind}"}} {last:.0f}'
+        if kind == "s3" and copy["date"]:
+            days = copy["days"] if copy["lock"] == "COMPLIANCE" else 0
+            yield f"citadelle_copy_lock_days {days:.1f}"
 
 
 def rest(failed: bool, before: int) -> int:
@@ -144,26 +170,50 @@ def main() -> None:
     settings.read(SCHEDULE)
     rows = dict(settings["schedule"])
     zone, appointments = ZoneInfo(rows.pop("zone")), list(rows.values())
-    running, kind, resting, ready = None, None, 0, 0.0
+    verify, copies = settings["checks"]["verify"], settings["checks"]["copies"].split()
+    started, resting, ready = False, 0, 0.0
     while True:
+        reap()
+        now, busy = datetime.now(zone), jobs.running("full")
+        if started and not busy:
+            failure = jobs.status("full").get("error", "killed")
+            print(f"backup: {failure or 'done'}", flush=True)
+            resting = rest(bool(failure), resting)
+            started, ready = False, time.monotonic() + resting
         try:
             # Also while a backup is taken, which may last for hours.
-            kind = look(appointments, datetime.now(zone), busy=running is not None)
+            if known := look(copies):
+                measure(known, appointments, now, busy=busy)
+                kind = due(known, appointments, now)
+                if kind and not busy and time.monotonic() >= ready:
+                    print(f"backup {kind}: due", flush=True)
+                    started = jobs.start(kind)
+                if verification_due(known, verify, now) and jobs.start(jobs.VERIFY):
+                    print("verify: due", flush=True)
         except (OSError, subprocess.SubprocessError) as error:
             print(f"state: {error}", flush=True)
-            kind = None
-        if kind and running is None and time.monotonic() >= ready:
-            print(f"backup {kind}: due", flush=True)
-            running = subprocess.Popen([*PGBACKREST, f"--type={kind}", "backup"])
-        if running and (code := running.poll()) is not None:
-            print(f"backup: {'failed' if code else 'done'}", flush=True)
-            resting = rest(code != 0, resting)
-            running, ready = None, time.monotonic() + resting
         time.sleep(TICK_SECONDS)
 
 
-def look(appointments: list[str], now: datetime, *, busy: bool) -> str | None:
-    """Measure what there is, and return the backup to take, if any."""
+def reap() -> None:
+    """Collect the jobs that have ended: as process 1, this is their parent."""
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+
+
+def verification_due(known: dict[str, Any], appointment: str, now: datetime) -> bool:
+    """Tell whether its appointment has passed since the last one."""
+    last = jobs.status(jobs.VERIFY)
+    if not appointment or (last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS):
+        return False
+    _, day, at = appointment.split()
+    since = datetime.fromtimestamp(known["verified"] or known["since"], now.tzinfo)
+    return next_due(day, at, since) <= now
+
+
+def look(copies: list[str]) -> dict[str, Any] | None:
+    """Return what there is, with the copies that .env asks for; None before it is a repository."""
     if not (BACKUPS / "backup.info").exists():
         return None
     for folder in (BACKUPS.parent, BACKUPS):  # who measures reads MEASURES
@@ -171,19 +221,20 @@ def look(appointments: list[str], now: datetime, *, busy: bool) -> str | None:
     if not MADE.exists():
         replace(MADE, f"{time.time():.0f}")
     hear()
+    if stored(CHECKED).get("date", 0) < time.time() - CHECK_SECONDS:
+        integrity.check()
     known = state()
-    measure(known, appointments, now, busy=busy)
-    return due(known, appointments, now)
+    return known | {"copies": {kind: known["copies"][kind] for kind in copies}}
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["state"]:
+    if sys.argv[1:] in (["state"], ["check"]):
         try:
+            if sys.argv[1] == "check":
+                integrity.check()
             print(json.dumps(state()))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
-    elif sys.argv[1:2] == ["timeline"]:
-        print(json.dumps(timeline(float(sys.argv[2]))))
     elif sys.argv[1:2] == ["drilled"]:
         drilled(float(sys.argv[2]), float(sys.argv[3]), sys.argv[4:])
     else:

@@ -1,95 +1,226 @@
-"""Keeps a second repository of backups up to date, on a machine of the house; rclone carries it.
+"""Keeps a copy of the repository on an SFTP server or in an S3 bucket; rclone carries it.
 
-What is copied stays encrypted with the first one's key. ``fetch [NAME]`` brings one back, into an
-empty repository. The standard library only.
+What is copied stays encrypted with the repository's key. ``fetch NAME EPOCH`` (either may be
+empty) brings a copy back as it was then, and prints its progress as lines of JSON.
 """
 
 from __future__ import annotations
 
+import configparser
+import json
+import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
-REPOSITORY = Path("/var/lib/pgbackrest")
-# When it was made (keeper.py); it stays here: one that is brought back elsewhere is another one.
-MADE = REPOSITORY / "backup" / "main" / "made"
-# Without them, what is left is the ruin of a repository: not to be copied.
+import object_lock
+import repository_files
+from archives import COPIES, MADE, replace, stored
+from object_lock import AUTHORITY, CONFIGURATION, DAY
+from repository_files import REPOSITORY
+
+# Without them, what is left is no repository: it is not copied.
 WHOLE = tuple(REPOSITORY / part / "main" / f"{part}.info" for part in ("archive", "backup"))
-# The operator's own rclone.conf names it (docs/sauvegardes.md).
+# rclone.conf names it (docs/sauvegardes.md).
 TARGET = "copie:"
-RCLONE = ["rclone", "--config=/etc/citadelle/rclone.conf", "--cache-dir=/tmp", "--log-level=ERROR"]
-# What names the backups and the archives that there are.
-LISTS = "*.info*"
-# The folder of one repository, by the second when it was made.
-FOLDER = re.compile(r"(\d{8}-\d{6})/")
-# When the last copy was complete: `invoke status` reads it.
-DONE = Path(tempfile.gettempdir()) / "done"
-# How much older than the first repository the second one may be; each copy reads both listings.
-COPY_SECONDS = 600
-# Until a new repository has its first backup.
-NEW_SECONDS = 5
+RCLONE = ["rclone", f"--config={CONFIGURATION}", "--cache-dir=/tmp", "--log-level=ERROR"]
+LISTS = "--include=/*/main/*.info*"
+# On SFTP, beside a repository's folder: uploads under way; what each pass deleted or replaced.
+INCOMING, DELETED = ".en-cours", ".supprimes"
+CONTENTS = ("--filter=- *.tmp", "--filter=+ /{archive,backup}/main/*/**", "--filter=- **")
+STAMP = re.compile(r"^(\d{8}-\d{6})/$", re.MULTILINE)
+# Between two passes; after one that failed; until a new repository has its first backup.
+COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
+# What the repository still needs is sent again, under a new lock, after this share of its lock.
+RENEWED = 0.75
+# rclone's exit code.
+NO_SUCH_FOLDER = 3
+ERROR_LETTERS = 300
+# How pgBackRest begins a file that it encrypts.
+ENCRYPTED = b"Salted__"
+
+
+def stamp(moment: float) -> str:
+    """Return a folder's name for a moment."""
+    return f"{datetime.fromtimestamp(moment, UTC):%Y%m%d-%H%M%S}"
 
 
 def carry(*words: str) -> str:
-    """Have rclone do something, and return what it said; CalledProcessError when it failed."""
-    return subprocess.run([*RCLONE, *words], stdout=subprocess.PIPE, check=True, text=True).stdout
+    """Have rclone do something, and return what it said; OSError with its reason."""
+    done = subprocess.run(
+        [*RCLONE, *words], capture_output=True, check=False, text=True, errors="replace"
+    )
+    if done.returncode and (words[0], done.returncode) != ("lsf", NO_SUCH_FOLDER):
+        raise OSError(" ".join(done.stderr.split())[-ERROR_LETTERS:])
+    return done.stdout
 
 
-def copy() -> None:
-    """Bring the second repository up to date.
+def folders(place: str) -> list[str]:
+    """Return the folders that are named after a moment, oldest first."""
+    return sorted(STAMP.findall(carry("lsf", "--dirs-only", place)))
 
-    The lists are taken first and carried last: what they name is there when they arrive. Each
-    repository has a folder of its own: one that was made anew, after an accident, deletes nothing
-    of the one before.
-    """
-    made = datetime.fromtimestamp(float(MADE.read_text()), UTC)
-    target = f"{TARGET}{made:%Y%m%d-%H%M%S}"
+
+def listing(place: str, *filters: str) -> set[str]:
+    """Return each file as « date;size;name »."""
+    options = ("--recursive", "--files-only", "--skip-links", "--format=tsp")
+    return {*carry("lsf", *options, *filters, place).splitlines()}
+
+
+def names(rows: set[str]) -> set[str]:
+    """Return the names in a listing."""
+    return {row.split(";", 2)[-1] for row in rows}
+
+
+def carry_only(files: set[str], *words: str) -> None:
+    """Have rclone do something with these files."""
+    if files:
+        with tempfile.NamedTemporaryFile("w") as listed:
+            listed.writelines(f"{name}\n" for name in files)
+            listed.flush()
+            carry(*words, f"--files-from-raw={listed.name}")
+
+
+@dataclass(frozen=True)
+class Pass:
+    """One update of a copy: new files, then the lists that name them, then deletions."""
+
+    target: str
+    lists: str
+    contents: tuple[str, ...]
+
+    def sftp(self, keep_days: int) -> dict[str, object]:
+        """Upload under another name first; move aside what is deleted or replaced."""
+        incoming, deleted = self.target + INCOMING, self.target + DELETED
+        aside = f"{deleted}/{stamp(time.time())}"
+        ours, theirs = (listing(place, *self.contents) for place in (str(REPOSITORY), self.target))
+        lists = listing(self.lists, LISTS) - listing(self.target, LISTS)
+        for source, rows in ((str(REPOSITORY), ours - theirs), (self.lists, lists)):
+            carry_only(names(rows), "copy", "--skip-links", source, incoming)
+            carry_only(names(rows), "move", f"--backup-dir={aside}", incoming, self.target)
+        carry_only(names(theirs) - names(ours), "move", self.target, aside)
+        carry("mkdir", incoming)
+        carry("purge", incoming)
+        for old in folders(deleted):
+            if old < stamp(time.time() - keep_days * DAY):
+                carry("purge", f"{deleted}/{old}")
+        return {}
+
+    def s3(self, before: dict[str, Any]) -> dict[str, object]:
+        """Let the bucket's versions keep what is deleted or replaced; return its lock."""
+        # A listing gives the size and the date of the upload, without a request for each object.
+        quick = ("--skip-links", "--size-only", *self.contents, str(REPOSITORY), self.target)
+        carry("copy", *quick)
+        carry("copy", "--ignore-times", self.lists, self.target)
+        carry("sync", *quick)
+        key = f"{self.target.removeprefix(TARGET)}/backup/main/backup.info"
+        mode, days = object_lock.lock(object_lock.headers(key))
+        if days:
+            # A retention only holds for what is sent after it was set.
+            stronger = mode != before.get("lock", mode) or days > before.get("days", days) + 0.5
+            age = 0 if stronger else RENEWED * days * DAY
+            aged = (f"--min-age={age:.0f}s", "--use-server-modtime", *self.contents)
+            old = names(listing(self.target, *aged))
+            carry_only(old, "copy", "--ignore-times", str(REPOSITORY), self.target)
+        return {"lock": mode, "days": days}
+
+
+def copy(kind: str, keep_days: int) -> dict[str, object]:
+    """Bring the copy up to date; a repository that is made anew has a folder of its own."""
     with tempfile.TemporaryDirectory() as lists:
-        for found in REPOSITORY.glob(f"*/main/{LISTS}"):
-            place = lists / found.relative_to(REPOSITORY)
-            place.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(found, place)
-        left = ("--skip-links", f"--exclude={LISTS}", f"--exclude=/{MADE.relative_to(REPOSITORY)}")
-        carry("sync", *left, str(REPOSITORY), target)
-        carry("copy", lists, target)
-    new = DONE.with_suffix(".new")
-    new.write_text(f"{time.time():.0f}")
-    new.replace(DONE)
+        for name, content in repository_files.lists().items():
+            Path(lists, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(lists, name).write_bytes(content)
+            shutil.copystat(REPOSITORY / name, Path(lists, name))
+        skipped = (f"--filter=- /{folder}/**" for folder in repository_files.unfinished())
+        work = Pass(TARGET + stamp(float(MADE.read_text())), lists, (*skipped, *CONTENTS))
+        return work.s3(stored(COPIES / "s3.json")) if kind == "s3" else work.sftp(keep_days)
 
 
-def fetch(name: str = "") -> None:
+def fetch(kind: str, name: str, at: float | None) -> None:
     """Bring a repository back: the one that is named, or the only one."""
-    folders = FOLDER.findall(carry("lsf", "--dirs-only", TARGET))
-    if name not in folders and (name or len(folders) != 1):
-        sys.exit(
-            f"Dépôts à cette adresse : {', '.join(folders) or 'aucun'}. Nommez-en un (--name)."
-        )
-    source = f"{TARGET}{name or folders[0]}"
-    # The lists last, here too: an interrupted one is not taken for a repository.
-    carry("copy", f"--exclude={LISTS}", source, str(REPOSITORY))
-    carry("copy", f"--include={LISTS}", source, str(REPOSITORY))
+    if kind == "s3" and at:
+        os.environ["RCLONE_S3_VERSION_AT"] = datetime.fromtimestamp(at, UTC).isoformat()
+    known = [one for one in folders(TARGET) if not at or one <= stamp(at)]
+    if not known:
+        raise OSError("aucun dépôt à cette adresse ; --at MOMENT le cherche tel qu'il était alors")
+    if name not in known and (name or known[1:]):
+        raise OSError(f"dépôts à cette adresse : {', '.join(known)}. Nommez-en un (--name)")
+    source = TARGET + (name or known[0])
+    # What was deleted or replaced since; the oldest version of a file comes last.
+    later = folders(source + DELETED) if kind == "sftp" and at else []
+    aside = [f"{source}{DELETED}/{one}" for one in reversed(later) if at and one >= stamp(at)]
+    with tempfile.TemporaryDirectory() as lists:
+        for place in (source, *aside):
+            carry("copy", "--ignore-times", LISTS, place, lists)
+        found = (lists / path.relative_to(REPOSITORY) for path in WHOLE)
+        if not all(path.exists() and path.read_bytes().startswith(ENCRYPTED) for path in found):
+            raise OSError("elle a été effacée ou altérée ; --at MOMENT la rend comme elle était")
+        for place in (source, *aside):
+            age = time.time() - at if at else 0
+            chosen = "--checksum" if kind == "s3" else f"--min-age={max(age - 1, 0):.0f}s"
+            _download("copy", chosen, *CONTENTS, place)
+        # Last, here too: an interrupted one is not taken for a repository.
+        carry("copy", "--ignore-times", lists, str(REPOSITORY))
 
 
-def main() -> None:
-    """Copy every few minutes, for ever."""
+def _download(*words: str) -> None:
+    argv = [*RCLONE, "--use-json-log", "--stats=2s", "--stats-log-level=ERROR", *words]
+    said = ""
+    with subprocess.Popen([*argv, str(REPOSITORY)], stderr=subprocess.PIPE, text=True) as work:
+        for line in work.stderr or ():
+            row: Any = json.loads(line) if line.startswith("{") else {"msg": line}
+            if stats := row.get("stats"):
+                _print(phase="files", done=stats["bytes"], total=stats["totalBytes"])
+            else:
+                said = row["msg"]
+    if work.returncode:
+        raise OSError(said[-ERROR_LETTERS:] or "rclone a été tué")
+
+
+def _print(**progress: object) -> None:
+    print(json.dumps({"at": time.time(), **progress}), flush=True)
+
+
+def keep(kind: str, keep_days: int) -> None:
+    """Copy every few minutes, for ever; keeper.py reads how the last pass ended."""
+    told = COPIES / f"{kind}.json"
     while True:
         if not all(path.exists() for path in (MADE, *WHOLE)):
             time.sleep(NEW_SECONDS)
             continue
         try:
-            copy()
-        except subprocess.CalledProcessError:
-            print("copie interrompue ; nouvel essai dans dix minutes", flush=True)
-        time.sleep(COPY_SECONDS)
+            found = {"date": time.time()} | copy(kind, keep_days)
+        except OSError as error:
+            print(f"copie interrompue : {error}", flush=True)
+            found = stored(told) | {"error": str(error)}
+        replace(told, json.dumps(found))
+        time.sleep(RETRY_SECONDS if "error" in found else COPY_SECONDS)
+
+
+def main(arguments: list[str]) -> None:
+    """Keep the copy, or fetch it."""
+    settings = configparser.ConfigParser()
+    settings.read("/etc/citadelle/mirror.ini")
+    kind = settings["mirror"]["kind"]
+    if kind == "s3":
+        os.environ["RCLONE_CA_CERT"] = AUTHORITY
+    if not arguments:
+        keep(kind, settings.getint("mirror", "keep_days"))
+    os.umask(0o027)
+    try:
+        fetch(kind, arguments[1], float(arguments[2]) if arguments[2] else None)
+    except OSError as error:
+        _print(error=str(error))
+    else:
+        _print(error="")
 
 
 if __name__ == "__main__":
-    try:
-        fetch(*sys.argv[2:]) if sys.argv[1:2] == ["fetch"] else main()
-    except subprocess.CalledProcessError:
-        sys.exit("le second dépôt ne rend rien : rclone vient de dire pourquoi")
+    main(sys.argv[1:])

@@ -61,11 +61,11 @@ class Archived(Steps):
 
     @contextmanager
     def step(self, title: str) -> Iterator[Callable[[str], None]]:
-        """Archive what there is, then do the step."""
-        if title == restoration.RESTORED:
-            backups.flush(self.cluster)
+        """Do the step; after the writes, archive what there is."""
         with super().step(title) as tell:
             yield tell
+        if title.startswith("Écritures"):
+            backups.flush(self.cluster)
 
 
 def test_repository_tries_its_backups_by_itself(arena: Cluster) -> None:

@@ -15,6 +15,7 @@ from citadelle.model.roles import Role
 from citadelle.model.variables import Secret
 from citadelle.operate import backups, repository
 from citadelle.recovery import aside
+from citadelle.recovery.copies import Request
 
 
 @pytest.fixture
@@ -25,14 +26,14 @@ def locked(arena: Cluster) -> Iterator[Cluster]:
     image = images.name(topology, "pod")
     other = arena.with_settings(backup_key=Secret("une-autre-que-celle-qui-a-chiffre"))
     delivery.deliver(other, image, readers)
-    yield arena
+    yield other
     delivery.deliver(arena, image, readers)
 
 
 def test_wrong_key_is_named(locked: Cluster) -> None:
     """Nothing is restored, nothing written; what to do is said."""
     with pytest.raises(CitadelleError, match=r"BACKUP_KEY de \.env : remettez"):
-        aside.bring(locked, None, Steps())
+        aside.bring(locked, Request(), Steps())
     with pytest.raises(CitadelleError, match="Sauvegarde impossible"):
         backups.take(locked, "incr", lambda _: None)
     found = repository.observe(locked.topology)

@@ -12,18 +12,20 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from citadelle.backup import fetch
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
-from citadelle.clients.confined import Confined, labels, owned
+from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, mirror, removal, status
+from citadelle.operate import backups, status
 from citadelle.recovery import in_place
+from citadelle.recovery.copies import Request
+from tests.backup._repository import PLACE, burn, copied, shell
 from tests.operator import change_env, invoke
 
 PORT = 2022
-COPIED_SECONDS = 60
 CONFIGURATION = """
 [copie]
 type = sftp
@@ -95,36 +97,51 @@ def _up(cluster: Cluster) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def _wait_copied(cluster: Cluster) -> None:
-    """Have all that is in the first repository now be in the second."""
-    engine.docker("restart", cluster.topology.container(f"{cluster.topology.backup[0]}-mirror"))
-    wait_until(
-        lambda: next(mirror.warnings(cluster.topology), None), "Second dépôt", COPIED_SECONDS
-    )
-
-
 def test_first_repository_is_not_overwritten(doubled: Cluster) -> None:
     """What is there may be newer than the copy."""
     with pytest.raises(CitadelleError, match="garde déjà des sauvegardes"):
-        mirror.fetch(doubled, Steps())
+        fetch.run(doubled, Steps())
+
+
+def test_interrupted_upload_is_not_under_its_name(doubled, house):
+    """The next pass completes it."""
+    name, size = "backup/main/backup.history/large", 400 * 2**20
+    mirror = doubled.topology.container(f"{doubled.topology.backup[0]}-mirror")
+    copied(doubled, "sftp")
+    shell(doubled, f"truncate --size={size} {PLACE}/{name}")
+    engine.docker("restart", mirror)
+    wait_until(lambda: None if [*house.glob(f"*/{name}")] else "rien", "Envoi", 60, poll=0.01)
+    engine.docker("stop", mirror)
+
+    assert [path.stat().st_size for path in house.glob(f"*[0-9]/{name}")] in ([], [size])
+    copied(doubled, "sftp")
+    assert [path.stat().st_size for path in house.glob(f"*/{name}")] == [size]
+    shell(doubled, f"rm {PLACE}/{name}")
 
 
 def test_everything_burnt_and_the_repository_too(doubled: Cluster, house: Path) -> None:
     """From the other machine, .env, the certificates and the way there alone: as on a new machine.
 
-    Once the first repository is back, this is also what a cluster does that still has its own.
+    The backups were deleted first, and the copy has followed.
     """
     mark = str(datetime.now(UTC))
     with connect.connection(doubled, "rw") as connection:
         connection.execute("CREATE TABLE burnt AS SELECT %s::text AS mark", (mark,))
     backups.flush(doubled)
-    _wait_copied(doubled)
-    removal.down(doubled)
-    engine.docker("volume", "rm", *owned(doubled, "volume"))
-    doubled.home.compose_env.unlink()
+    copied(doubled, "sftp")
+    before = datetime.now(UTC)
+    (folder,) = house.glob("*[0-9]")
+    (expired := house / f"{folder.name}.supprimes" / "20200101-000000").mkdir(parents=True)
+    shell(doubled, f"rm -r {PLACE}/backup/main/2* {PLACE}/archive/main/*-*/*/; sleep 1")
+    copied(doubled, "sftp")
+    assert not [*folder.glob("backup/main/2*/backup.manifest")]
+    assert not expired.exists()
+    burn(doubled)
 
-    mirror.fetch(doubled, Steps())
-    in_place.run(doubled, None, lambda _: None, Steps())
+    with pytest.raises(CitadelleError, match="--at MOMENT"):
+        fetch.run(doubled, Steps())
+    fetch.run(doubled, Steps(), at=before)
+    in_place.run(doubled, Request(), lambda _: None, Steps())
 
     with connect.connection(doubled, "rw") as connection:
         assert connection.execute("SELECT mark FROM burnt").fetchone() == (mark,)
@@ -132,5 +149,5 @@ def test_everything_burnt_and_the_repository_too(doubled: Cluster, house: Path) 
     assert status.observe(doubled).problems() == []
     in_place.forget_former(doubled)
     # The one that was copied may still live elsewhere: this one has a folder of its own.
-    _wait_copied(doubled)
-    assert len([path for path in house.iterdir() if path.is_dir()]) == len(("before", "after"))
+    copied(doubled, "sftp")
+    assert len([*house.glob("*[0-9]")]) == len(("before", "after"))

@@ -13,6 +13,9 @@ from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.operate import backups, lifecycle, repository
+from citadelle.prove.mixed import verdict
+from tests.busy._operations import succeed
+from tests.operator import change_env
 
 SEGMENT_MB = 16
 BEGUN_SECONDS = 30
@@ -33,10 +36,11 @@ def waiting(arena: Cluster) -> int:
     return int(postgres.run_sql(arena.topology, leader, WAITING))
 
 
-def test_primary_lost_during_a_backup(arena: Cluster) -> None:
-    """The backup ends, or says why; the next one succeeds."""
-    leader = Patroni(arena).leader()
-    assert leader is not None
+@pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("pause", "unpause")])
+def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -> None:
+    """The backup ends while that node is still away, taken from the others."""
+    leader = arena.topology.container(Patroni(arena).require_leader())
+    before = len(pgbackrest.state(arena.topology)["backups"])
     with ThreadPoolExecutor() as pool:
         taken = pool.submit(backups.take, arena, "full", lambda _: None)
         wait_until(
@@ -45,14 +49,29 @@ def test_primary_lost_during_a_backup(arena: Cluster) -> None:
             BEGUN_SECONDS,
             poll=0.05,
         )
-        engine.docker("kill", arena.topology.container(leader))
-        error = taken.exception()
-    print(error)
-    engine.docker("start", arena.topology.container(leader))
+        engine.docker(fault, leader)
+        try:
+            taken.result(CLOSED_SECONDS)
+        finally:
+            engine.docker(repair, leader)
+            lifecycle.wait_healthy(arena)
 
-    assert error is None or "Sauvegarde impossible : " in str(error)
-    lifecycle.wait_healthy(arena)
-    backups.take(arena, "incr", lambda _: None)
+    assert len(pgbackrest.state(arena.topology)["backups"]) > before
+
+
+def test_stuck_replica_fails_no_backup(arena: Cluster) -> None:
+    """The one nearest to the repository answers, and replays nothing."""
+    node = next(node for node in arena.pg if arena.topology.is_remote(node))
+    query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"
+    pid = int(postgres.run_sql(arena.topology, node, query))
+    before = len(pgbackrest.state(arena.topology)["backups"])
+    engine.execute(arena.topology.container(node), "sh", "-c", f"kill -STOP {pid}")
+    try:
+        backups.take(arena, "incr", lambda _: None)
+    finally:
+        engine.execute(arena.topology.container(node), "sh", "-c", f"kill -CONT {pid}")
+
+    assert len(pgbackrest.state(arena.topology)["backups"]) > before
 
 
 @contextmanager
@@ -86,13 +105,37 @@ def test_full_repository_loses_nothing(arena: Cluster) -> None:
     assert repository.read(pgbackrest.state(arena.topology)).gaps == known
 
 
-@pytest.fixture
-def silent(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster while nothing receives its WAL."""
+@contextmanager
+def stopped(arena: Cluster) -> Iterator[None]:
+    """Have nothing receive the WAL."""
     receiver = arena.topology.container(arena.topology.backup[0])
     engine.docker("stop", "--time=1", receiver)
-    yield arena
-    engine.docker("start", receiver)
+    try:
+        yield
+    finally:
+        engine.docker("start", receiver)
+
+
+def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:
+    """Although more waits than BACKUP_QUEUE_MB, at its default."""
+    known, segments = verdict.gaps(arena), arena.settings.backup_queue_mb // SEGMENT_MB + 5
+    leader = Patroni(arena).require_leader()
+    with stopped(arena):
+        postgres.run_sql(arena.topology, leader, ROTATE * segments, seconds=300)
+        assert waiting(arena) >= segments
+
+    assert verdict.archive(arena, known) == []
+
+
+@pytest.fixture
+def silent(arena: Cluster) -> Iterator[Cluster]:
+    """The cluster while nothing receives its WAL, and its disk has less room than it wants."""
+    change_env(arena.home, BACKUP_MIN_FREE_MB="999999999")
+    succeed(arena, "up")
+    with stopped(arena):
+        yield arena
+    change_env(arena.home, BACKUP_MIN_FREE_MB="0")
+    succeed(arena, "up")
 
 
 def test_silent_repository_costs_no_write_and_no_disk(silent: Cluster) -> None:

@@ -22,6 +22,7 @@ from citadelle.prove.stress.ledger import Entry, WriteOutcome
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running
 from citadelle.recovery import aside, in_place
+from citadelle.recovery.copies import Copy, Request
 
 # More than a pipe holds: a dump that is refused must end all the same.
 PATIENTS = "CREATE TABLE patients AS SELECT n AS dossier FROM generate_series(1, 100000) AS n"
@@ -73,7 +74,7 @@ def accident(arena: Cluster) -> Iterator[Accident]:
 @pytest.fixture(scope="class")
 def copy(arena: Cluster, accident: Accident) -> Iterator[Cluster]:
     """The data of the second before, beside the cluster."""
-    aside.bring(arena, accident.before, Steps())
+    aside.bring(arena, Request(accident.before), Steps())
     yield arena
     aside.drop(arena)
 
@@ -126,7 +127,7 @@ class TestBeside:
 def test_moment_before_the_first_backup_is_refused(arena: Cluster) -> None:
     """Before anything is made, with the nearest."""
     with pytest.raises(CitadelleError, match="au plus près après"):
-        aside.bring(arena, datetime.now(UTC) - timedelta(days=400), Steps())
+        aside.bring(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
 
 
 def test_whole_cluster_goes_back(
@@ -134,14 +135,20 @@ def test_whole_cluster_goes_back(
 ) -> None:
     """All data are those of then; replicas follow; what was there is kept until it is forgotten.
 
-    The first try is interrupted; the second goes on from there.
+    It is interrupted during the replay, then before the primary starts.
     """
+    with monkeypatch.context() as interrupted:
+        interrupted.setattr(Copy, "wait", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            in_place.run(arena, Request(accident.before), lambda _: None, Steps())
+    with pytest.raises(CitadelleError, match="restauration est inachevée"):
+        lifecycle.up(arena)
     with monkeypatch.context() as interrupted:
         interrupted.setattr(lifecycle, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
-            in_place.run(arena, accident.before, lambda _: None, Steps())
+            in_place.run(arena, Request(accident.before), pytest.fail, Steps())
 
-    in_place.run(arena, accident.before, lambda _: None, Steps())
+    in_place.run(arena, Request(accident.before), lambda _: pytest.fail("asked again"), Steps())
 
     with connect.connection(arena, "rw") as connection:
         connection.execute("INSERT INTO patients VALUES (100001)")
@@ -162,7 +169,7 @@ def strangers(arena: Cluster, node: str) -> str:
 def test_second_restoration_waits_for_the_first_s_data(arena: Cluster, accident: Accident) -> None:
     """Nothing that was put aside is ever overwritten."""
     with pytest.raises(CitadelleError, match=r"restore\.forget"):
-        in_place.run(arena, accident.before, lambda _: None, Steps())
+        in_place.run(arena, Request(accident.before), lambda _: None, Steps())
 
 
 def test_interrupted_restoration_s_data_are_kept_too(arena: Cluster, accident: Accident) -> None:
@@ -171,7 +178,7 @@ def test_interrupted_restoration_s_data_are_kept_too(arena: Cluster, accident: A
         within(arena, node, f"mv {in_place.FORMER} {in_place.PENDING}")
 
     with pytest.raises(CitadelleError, match=r"restore\.forget"):
-        in_place.run(arena, accident.before, lambda _: pytest.fail("asked"), Steps())
+        in_place.run(arena, Request(accident.before), lambda _: pytest.fail("asked"), Steps())
     assert in_place.former(arena) == list(arena.pg)
 
 
@@ -186,7 +193,7 @@ def test_archives_go_on_after_it(arena: Cluster) -> None:
 
 def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
     """« We went back to yesterday, and need this morning »: it is found, as it was lived."""
-    aside.bring(arena, accident.dropped, Steps())
+    aside.bring(arena, Request(accident.dropped), Steps())
     copy, database = aside.copy_of(arena), arena.settings.app_database
     try:
         gone = copy.sql("SELECT to_regclass('public.patients') IS NULL;", database)

@@ -1,4 +1,4 @@
-"""What a cluster in use does not keep yet: strict expected failures (docs/charge.md)."""
+"""Heavy cases; those that still fail are strict expected failures (docs/charge.md)."""
 
 import psycopg
 import pytest
@@ -40,9 +40,8 @@ def test_report_finishes(under_load):
     assert (report.errors, report.completed > 0) == ({}, True)
 
 
-@known("l'archivage, en série, abandonne le WAL au-delà de BACKUP_QUEUE_MB")
 def test_large_insert_leaves_no_gap(mixed, under_load):
     """The repository is healthy all along."""
     outcome = under_load(operation("insert", lambda _: insert(mixed, 3200)))
 
-    assert only(outcome, "trou dans l'archive du WAL") == []
+    assert outcome.failures() == []

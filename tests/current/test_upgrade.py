@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle, major, status
+from citadelle.operate import collations, lifecycle, major, status
 from citadelle.prove import restoration
 from citadelle.prove.stress import load
 from citadelle.recovery import freshen, rehearsal, relaunch, upgrade
@@ -117,13 +117,15 @@ def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[objec
         connection.execute(BROKEN)
     run = partial(postgres.run_sql, cluster.topology, str(Patroni(cluster).leader()))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(freshen, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
-        found = freshen.run(lambda sql, database: run(sql, database=database))
+        patch.setattr(collations, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
+        indexes, others = freshen.run(lambda sql, name: run(sql, database=name), print)
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE pieges")
 
     # The index, then the statistics of what it computes.
-    assert [line.partition(" : ")[0] for line in found] == [cluster.settings.app_database] * 2
+    assert [line.partition(" : ")[0] for line in (*indexes, *others)] == [
+        cluster.settings.app_database
+    ] * 2
 
 
 def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:

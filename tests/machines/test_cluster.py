@@ -21,6 +21,7 @@ from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running
 from citadelle.prove.wire.needles import PROXY_V2, Needles
 from citadelle.recovery import in_place
+from citadelle.recovery.copies import Request
 from tests.machines import _wire
 from tests.machines._cluster import BACK_SECONDS, STEADY_SECONDS, invoke
 from tests.machines._laboratory import OPERATOR, Laboratory
@@ -71,7 +72,7 @@ def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
         connection.execute("DROP TABLE lits")
     wanted = ("--to", f"{before.astimezone(ZoneInfo(cluster.settings.time_zone)):%H:%M:%S}")
     invoke(cluster, "restore", "--aside", *wanted, "--table", "public.lits")
-    in_place.run(cluster, None, lambda _: None, Steps())
+    in_place.run(cluster, Request(), lambda _: None, Steps())
 
     with connect.connection(cluster, "rw") as connection:
         assert connection.execute("SELECT numero FROM lits").fetchone() == (1,)

@@ -19,8 +19,7 @@ PINNED = {
     # The second is an abstract one, for the backups' agent: only the pod sees it.
     "unix_socket_directories": "/run/postgresql,@citadelle",
     "archive_mode": "on",
-    "archive_command": "pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main"
-    " archive-push %p",
+    "archive_command": "/usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p",
     "jit_provider": "llvmjit",
     "wal_log_hints": "on",
     # A silent peer does not hold commits for a minute.

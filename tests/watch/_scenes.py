@@ -235,6 +235,44 @@ SCENES = (
         },
     ),
     Scene(
+        "archivage à jour",
+        {series("citadelle_archive_lsn_bytes", instance="backup1"): str(5 * GIB)},
+    ),
+    Scene(
+        "archivage trop lent",
+        {series("citadelle_archive_lsn_bytes", instance="backup1"): "0+1000000x150"},
+        ("ArchivageEnRetard",),
+    ),
+    Scene(
+        "segment perdu",
+        {series("citadelle_archive_gap_segments", instance="backup1", segment="A"): "1"},
+        ("TrouDansLesArchives",),
+    ),
+    Scene(
+        "fichier perdu",
+        {series("citadelle_repository_damaged", instance="backup1"): "1"},
+        ("SauvegardeAbimee",),
+    ),
+    Scene(
+        "jamais relues",
+        {series("citadelle_verify_last_timestamp_seconds", instance="backup1"): "-3e6"},
+        ("VerificationEnRetard",),
+    ),
+    Scene(
+        "copie arrêtée",
+        {
+            series(
+                "citadelle_copy_last_timestamp_seconds", instance="backup1", copie="sftp"
+            ): "-4000"
+        },
+        ("CopieEnRetard",),
+    ),
+    Scene(
+        "bucket sans verrou",
+        {series("citadelle_copy_lock_days", instance="backup1"): "0"},
+        ("CopieSansVerrou",),
+    ),
+    Scene(
         "sauvegarde manquée",
         {series("citadelle_backup_overdue_seconds", instance="backup1"): "20000"},
         ("SauvegardeEnRetard",),

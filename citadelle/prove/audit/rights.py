@@ -94,11 +94,14 @@ RIGHTS: dict[str, Rights] = {
     Role.AGENT: _PGBACKREST,
     Role.BACKUP: _PGBACKREST,
     Role.JOBS: _PGBACKREST,
-    Role.MIRROR: replace(
-        _SLEEPER,
-        stage="mirror",
-        processes=_own(Role.MIRROR),
-        tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
+    **dict.fromkeys(
+        (Role.MIRROR, Role.S3),
+        replace(
+            _SLEEPER,
+            stage="mirror",
+            processes=_own(Role.MIRROR),
+            tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
+        ),
     ),
     Role.COPY: Rights(
         "pg",
@@ -191,10 +194,12 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
         volumes[f"data-{node}"] = (DATA, False)
     if role in (Role.COPY, Role.JOBS):
         volumes[f"drill-{node}"] = (DRILL, role is Role.COPY)
-    if role in (Role.BACKUP, Role.JOBS, Role.MIRROR, Role.COPY):
+    if role in (Role.BACKUP, Role.JOBS, Role.MIRROR, Role.S3, Role.COPY):
         volumes[f"archive-{node}"] = (ARCHIVES, role in (Role.BACKUP, Role.JOBS))
-    if role in (Role.BACKUP, Role.JOBS, Role.DISK, Role.MIRROR, Role.COPY):
+    if role in (Role.BACKUP, Role.JOBS, Role.DISK, Role.MIRROR, Role.S3, Role.COPY):
         volumes[f"backup-{node}"] = (BACKUPS, role is Role.JOBS)
+    if role in (Role.JOBS, Role.MIRROR, Role.S3):
+        volumes[f"copies-{node}"] = ("/var/lib/copies", role is not Role.JOBS)
     prefix, known = f"{topology.settings.cluster_name}_", delivery.volumes(topology)
     return frozenset(
         (topology.there(f"{prefix}{v}", node), *at) for v, at in volumes.items() if v in known

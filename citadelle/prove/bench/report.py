@@ -46,7 +46,7 @@ def page(plan: BenchPlan, found: list[Row], topology: Topology, when: datetime) 
         title=plan.title,
         date=when,
         kept=None,
-        verdict=f"{quantity(len(found), 'mesure')}, chacune rapportée à « {plan.paths[0].name} ».",
+        verdict=f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence.",
         cluster=topology.settings.cluster_name,
     )
     return pages.render(

@@ -1,25 +1,37 @@
-"""Backup and restoration against `pg_basebackup` of the same data, in turn, in the same run."""
+"""Backup and restoration against plain pgBackRest and `pg_basebackup`, in the same run."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import TypeVar
 
 import psycopg
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import connect, engine, pgbackrest
+from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.operate import backups, repository, volumes
 from citadelle.prove import restoration
+from citadelle.prove.bench import plain_backup
 from citadelle.prove.bench.plan import BenchPlan, Path, Workload
 from citadelle.prove.bench.result import Measure
+from citadelle.prove.mixed import verdict
+from citadelle.recovery import target
+from citadelle.recovery.copies import RESTORED
 
 DATA = Workload("données du cluster", "Mo/s")
+BACKUP, RESTORE = Workload("sauvegarde", "Mo/s"), Workload("restauration", "Mo/s")
+MEMORY, WAL = Workload("plus gros processus", "Mio"), Workload("WAL du chargement", "Mo/s")
+PLAIN, OURS = "pgBackRest seul", "invoke backup"
+POSITION = "SELECT pg_current_wal_lsn() - '0/0'"
+# Autovacuum would rewrite it during one of the measures.
+CREATE = "CREATE TABLE citadelle_bench (n int, texte text) WITH (autovacuum_enabled = off)"
+T = TypeVar("T")
 # The fastest copy that there is: from a replica's disk, by its own socket, kept nowhere.
 REFERENCE = "pg_basebackup"
 BASE = (
@@ -34,7 +46,7 @@ DROP = "DROP TABLE IF EXISTS citadelle_bench"
 
 
 def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
-    """Measure all three, ``rounds`` times, with so many megabytes more in the cluster.
+    """Measure all ``rounds`` times, with so many megabytes more in the cluster.
 
     Raises:
         CitadelleError: when there is no repository, no replica or no room.
@@ -43,31 +55,44 @@ def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[
     if min(megabytes, rounds) < 1:
         raise CitadelleError("--backup et --rounds : au moins 1.")
     steps, replica = Steps(), _replica(cluster)
-    s = cluster.settings
-    copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
-
-    def base() -> None:
-        engine.execute(cluster.topology.container(replica), *copy, seconds=BASE_SECONDS)
-
-    ways: dict[str, Callable[[], None]] = {
-        REFERENCE: base,
-        "invoke backup": lambda: backups.take(cluster, "full", lambda _: None),
-        "restauration": lambda: _restore(cluster),
-    }
-    measures = []
-    with _filled(cluster, megabytes):
+    with _filled(cluster, megabytes, steps) as measures:
         for number in range(1, rounds + 1):
             with steps.step(f"Tour {number}/{rounds}"):
-                times = {name: _timed(way) for name, way in ways.items()}
-            saved = repository.read(pgbackrest.state(cluster.topology)).backups[-1]
-            measures += [
-                Measure(DATA.name, name, number, saved.size / 1e6 / seconds, None, {})
-                for name, seconds in times.items()
-            ]
-    paths = tuple(Path(name, "", 1) for name in ways)
+                rates = _round(cluster, replica)
+            measures += [Measure(w.name, path, number, rate, None, {}) for w, path, rate in rates]
+    saved = repository.read(pgbackrest.state(cluster.topology)).backups[-1]
+    paths = tuple(Path(name, "", 1) for name in (REFERENCE, OURS, RESTORE.name))
     sizes = f"{saved.size / 1e6:.0f} Mo, {saved.stored / 1e6:.0f} au dépôt"
-    title = f"Sauvegarde et restauration ({sizes})"
-    return BenchPlan(title, (DATA,), paths, 0, rounds), measures
+    workloads = (DATA, BACKUP, RESTORE, MEMORY, WAL)
+    measures.sort(key=lambda one: [w.name for w in workloads].index(one.workload))
+    return BenchPlan(f"Sauvegarde et restauration ({sizes})", workloads, paths, 0, rounds), measures
+
+
+def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
+    """Return each figure; the first path of a workload is its reference."""
+    s, container = cluster.settings, cluster.topology.container(replica)
+    copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
+    base, _ = _timed(lambda: engine.execute(container, *copy, seconds=BASE_SECONDS))
+    with plain_backup.prepared(cluster) as plain:
+        plain_saved, _ = _timed(lambda: plain(*plain_backup.BACKUP))
+        plain_restored, _ = _timed(lambda: plain(*plain_backup.RESTORE))
+    saved, backup = _timed(lambda: backups.take(cluster, "full", lambda _: None))
+    with restoration.apart(cluster) as trial:
+        plan, steps = target.plan(trial.source), Steps()
+        started, _ = _timed(lambda: trial.start(plan))
+        restore = trial.wait(steps)
+    # Without the replay of WAL, which the reference does not do.
+    restored = started + dict(steps.durations)[RESTORED]
+    seconds = (
+        *((DATA, REFERENCE, base), (DATA, OURS, saved), (DATA, RESTORE.name, restored)),
+        *((BACKUP, PLAIN, plain_saved), (BACKUP, OURS, saved)),
+        *((RESTORE, PLAIN, plain_restored), (RESTORE, "invoke restore", restored)),
+    )
+    return [
+        *((workload, path, plan["size"] / 1e6 / took) for workload, path, took in seconds),
+        (MEMORY, OURS, backup["peak_kib"] / 1024),
+        (MEMORY, "invoke restore", restore["peak_kib"] / 1024),
+    ]
 
 
 def _replica(cluster: Cluster) -> str:
@@ -78,20 +103,15 @@ def _replica(cluster: Cluster) -> str:
     raise CitadelleError("Aucun réplica ne suit le primaire : voir « invoke status ».")
 
 
-def _timed(work: Callable[[], None]) -> float:
+def _timed(work: Callable[[], T]) -> tuple[float, T]:
     start = time.monotonic()
-    work()
-    return time.monotonic() - start
-
-
-def _restore(cluster: Cluster) -> None:
-    with restoration.apart(cluster) as copy:
-        copy.restore(None)
+    result = work()
+    return time.monotonic() - start, result
 
 
 @contextmanager
-def _filled(cluster: Cluster, megabytes: int) -> Iterator[None]:
-    """Have so much more in the application's database, and drop it whatever happens."""
+def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Measure]]:
+    """Load so much, yield how fast its WAL was written and archived, and drop it."""
     needed = 3 * megabytes * 1_000_000  # the table, its WAL, and some room left
     for node in cluster.pg:
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
@@ -99,9 +119,18 @@ def _filled(cluster: Cluster, megabytes: int) -> Iterator[None]:
     try:
         with connect.connection(cluster, "pooled") as connection:
             connection.execute(DROP)
-            connection.execute("CREATE TABLE citadelle_bench (n int, texte text)")
-            connection.execute(FILL, [megabytes * 1_000_000 // ROW_BYTES])
-        yield
+            connection.execute(CREATE)
+            before, rows = connection.execute(POSITION).fetchall(), megabytes * 10**6 // ROW_BYTES
+            with steps.step("Chargement, puis archivage de son WAL"):
+                written, _ = _timed(lambda: connection.execute(FILL, [rows]))
+                wal = float(connection.execute(POSITION).fetchall()[0][0] - before[0][0]) / 1e6
+                late, _ = _timed(lambda: backups.flush(cluster))
+        with steps.step("Réplicas à jour, pages écrites"):
+            if problems := verdict.replication(cluster):
+                raise CitadelleError(problems[0])
+            postgres.checkpoint(cluster.topology, Patroni(cluster).require_leader())
+        took = {"écrit": written, "archivé": written + late}
+        yield [Measure(WAL.name, path, 1, wal / one, None, {}) for path, one in took.items()]
     except psycopg.Error as error:
         raise CitadelleError(f"Table d'essai : {str(error).strip()}") from None
     finally:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import closing
 from datetime import UTC, datetime
 from uuid import UUID
@@ -10,7 +10,7 @@ from uuid import UUID
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.progress import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
@@ -64,7 +64,7 @@ def replication(cluster: Cluster) -> list[str]:
     try:
         leader = Patroni(cluster).require_leader()
         target = int(ask(POSITION))
-        _wait_while_advancing(behind, "Réplication")
+        wait_advancing(behind, "Réplication", STALLED_SECONDS, "Voir « invoke status ».")
         # ... and that readers are led to them again.
         lifecycle.wait_settled(cluster)
     except CitadelleError as error:
@@ -74,17 +74,10 @@ def replication(cluster: Cluster) -> list[str]:
 
 def gaps(cluster: Cluster) -> list[dict[str, float]]:
     """Return the gaps of the WAL archive, once all that is written by now should be in it."""
-    topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    segment = postgres.run_sql(topology, leader, backups.SWITCH).split()[-1]
-
-    def waiting() -> str | None:
-        last = postgres.run_sql(topology, leader, backups.LAST).strip()
-        return None if last[8:] >= segment[8:] else f"dernier segment archivé : {last or 'aucun'}"
-
-    _wait_while_advancing(waiting, "Archivage du WAL")
+    backups.flush(cluster)
     # PostgreSQL counts a dropped segment as archived: the gap only shows once another follows it.
     backups.flush(cluster)
-    return [*pgbackrest.state(topology)["gaps"]]
+    return [*pgbackrest.state(cluster.topology)["gaps"]]
 
 
 def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
@@ -102,17 +95,3 @@ def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
         for gap in found
         if gap["next"] not in {old["next"] for old in known}
     ]
-
-
-def _wait_while_advancing(missing: Callable[[], str | None], what: str) -> None:
-    """Wait until nothing is missing; CitadelleError when no new state comes for STALLED_SECONDS."""
-    seen: set[str | None] = set()
-
-    def stalled() -> str | None:
-        if (state := missing()) in seen:
-            return state
-        seen.add(state)
-        return None
-
-    while None not in seen:
-        wait_until(stalled, what, STALLED_SECONDS, "Voir « invoke status ».")

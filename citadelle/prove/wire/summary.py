@@ -14,7 +14,9 @@ from citadelle.prove.wire.judgement import Judgement
 from citadelle.prove.wire.neighbours import Neighbour
 
 # Neither a second repository nor a server to leave: the cluster that is watched has no such place.
-WATCHED = tuple(flow for flow in FLOWS if flow.port not in ("BACKUP_COPY_PORT", "IMPORT_PORT"))
+WATCHED = tuple(
+    flow for flow in FLOWS if flow.port not in ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT")
+)
 
 
 @dataclass(frozen=True)

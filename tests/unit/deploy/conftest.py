@@ -18,12 +18,6 @@ def _program(name: str) -> ModuleType:
 
 
 @pytest.fixture(scope="session")
-def archives() -> ModuleType:
-    """What tells what the repository holds."""
-    return _program("archives")
-
-
-@pytest.fixture(scope="session")
 def keeper() -> ModuleType:
     """What takes the backups."""
     return _program("keeper")

@@ -1,72 +1,138 @@
-"""What misses in the archives, and which timeline leads back to a moment."""
-
-from __future__ import annotations
+"""What misses in the archives, and which backup and timeline lead back to a moment."""
 
 import os
-from pathlib import Path
-from types import ModuleType
+import random
 
+import archives
+import integrity
 import pytest
+import restore_plan
+import wal_index
+from restore import RestoreError
+
+HISTORIES = {
+    "17-1/00000002.history": "1\t0/3000100\tbefore 2026-12-17 10:41:00+00\n",
+    "17-1/00000003.history": "1\t0/3000100\tbefore 2026\n\n2\t0/6000100\tno recovery target\n",
+}
 
 
-def test_gap_is_found(archives: ModuleType) -> None:
-    """By the numbers of the segments, of all timelines together."""
-    found = list(archives.gaps({255: 1.0, 256: 2.0, 259: 9.0}))
+@pytest.fixture(autouse=True)
+def empty(monkeypatch, tmp_path):
+    """An archive without any file."""
+    monkeypatch.setattr(archives, "ARCHIVE", tmp_path / "archive" / "main")
+    monkeypatch.setattr(archives, "HISTORIES", tmp_path / "histories.json")
+    monkeypatch.setattr(archives, "history", HISTORIES.get)
+    monkeypatch.setattr(wal_index, "CACHE", tmp_path / "cache.json")
+    monkeypatch.setattr(integrity, "missing", lambda _: None)
 
-    assert found == [{"last": 256, "next": 259, "since": 2.0, "until": 9.0}]
+
+def arrive(timeline, segment, at, folder="17-1"):
+    """Archive a segment; without one, the timeline's history."""
+    name = wal_index.name(timeline, segment or 0)
+    file = f"{timeline:08X}.history" if segment is None else f"{name[:16]}/{name}-a.zst"
+    path = archives.ARCHIVE / folder / file
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.touch()
+    os.utime(path, (at, at))
+    return path
+
+
+def gaps():
+    """Return those of the archive."""
+    returned = [at for at, *_ in archives.returns()]
+    return [*archives.gaps(wal_index.ranges(archives.ARCHIVE), returned)]
 
 
 @pytest.fixture
-def archive(archives: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """An archive that has segments 1 to 6; then somebody went back to 3, and 5 was lost."""
-    place = tmp_path / "archive" / "main" / "17-1"
-    place.mkdir(parents=True)
-    monkeypatch.setattr(archives, "ARCHIVE", place.parent)
-    monkeypatch.setattr(archives, "HISTORIES", tmp_path / "histories.json")
-    monkeypatch.setattr(archives, "_chosen", lambda name: "00000002" in name)
-    files = [f"00000001000000000000000{number}-a" for number in range(1, 7)]
-    files += ["00000002.history", "000000020000000000000003-b", "000000020000000000000004-b"]
-    files += ["00000003.history", "000000030000000000000006-c"]
-    for at, name in enumerate(files, 100):
-        path = place / name if name.endswith(".history") else place / name[:16] / name
-        path.parent.mkdir(exist_ok=True)
-        path.touch()
-        os.utime(path, (at, at))
+def archive(empty):
+    """Segments 1 to 6; then somebody went back to 3, 5 was lost, and another primary went on."""
+    files = [*((1, n) for n in range(1, 7)), (2, None), (2, 3), (2, 4), (3, None), (3, 6)]
+    for at, file in enumerate(files, 100):
+        arrive(*file, at)
 
 
-@pytest.mark.usefixtures("archive")
-def test_return_in_time_hides_no_gap(archives: ModuleType) -> None:
+def test_gaps_are_exactly_the_missing_segments():
+    """Across folders and timelines, also once the listing is cached."""
+    dice = random.Random(28)  # noqa: S311
+    files = {n: arrive(1 + n // 300, n, n) for n in range(200, 700)}
+    for _ in range(5):
+        for folder in archives.ARCHIVE.glob("*/*"):
+            os.utime(folder, (0, dice.random()))
+        gaps()
+        for lost in dice.sample(sorted(files)[1:-1], 20):
+            files.pop(lost).unlink()
+        found = {n % archives.RETURN for gap in gaps() for n in range(gap["last"] + 1, gap["next"])}
+        assert found == {*range(200, 700)} - files.keys()
+
+
+def test_return_in_time_hides_no_gap(archive):
     """What was given up has the numbers that are missing since."""
-    returned = [at for at, _ in archives.returns()]
-    (found,) = archives.gaps(archives.segments(returned))
+    (found,) = gaps()
 
-    assert returned == [106.0]
-    assert (found["next"] - found["last"], found["since"]) == (2, 108.0)
+    assert (found["segment"], found["since"]) == ("000000020000000000000005", 108.0)
     # The backup of the new beginning is past all that was there before, and before the gap.
-    assert archives.place(3, 107.5, returned, 1) < found["last"]
-    assert archives.place(6, 105, returned, 1) < archives.place(3, 107.5, returned, 1)
+    assert archives.place(6, 105, [106], 1) < archives.place(3, 107.5, [106], 1) < found["last"]
 
 
-@pytest.mark.usefixtures("archive")
-def test_other_version_ends_what_can_be_replayed(archives: ModuleType) -> None:
+def test_other_version_ends_what_can_be_replayed(archive):
     """One gap each way: after `invoke upgrade --back`, 17 goes on below the numbers of 18."""
-    for folder, number, at in (("18-2", "F0", 120), ("17-3", "07", 130), ("vol", "EE", 140)):
-        path = archives.ARCHIVE / folder / "0000000300000000" / f"0000000300000000000000{number}-a"
-        path.parent.mkdir(parents=True)
-        path.touch()
-        os.utime(path, (at, at))
-    *_, there, back = archives.gaps(archives.segments([106.0]))
+    for folder, number, at in (("18-2", 240, 120), ("17-3", 7, 130), ("vol", 238, 140)):
+        arrive(3, number, at, folder)
+    *_, there, back = gaps()
 
-    assert (there["since"], back["since"]) == (110.0, 120.0)
+    assert (there["since"], back["since"], back["segment"]) == (110.0, 120.0, None)
     assert archives.place(7, 130, [106.0], 3) == back["next"]
 
 
-@pytest.mark.usefixtures("archive")
-def test_timeline_of_a_moment(archives: ModuleType) -> None:
-    """What was given up was lived on the timeline before; a new primary changes nothing."""
-    assert [archives.timeline(at) for at in (104, 107)] == [1, None]
+def backup(label, timeline, segment, stop, damage=""):
+    """Return one, as `archives.state` does."""
+    row = {"label": label, "stop": stop, "size": 1, "version": "17", "database": 1, "needs": []}
+    row |= {"wal": wal_index.name(timeline, segment), "lsn": f"0/{segment:X}000200"}
+    return row | {"last": archives.place(segment, stop, [106], 1), "damage": damage}
 
 
-def test_segment_s_number(archives: ModuleType) -> None:
-    """256 to a file of the old log, whatever the timeline."""
-    assert archives.number("000000020000000100000003") == 259
+EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
+
+
+@pytest.mark.parametrize(
+    ("target", "expected"),
+    [
+        (105.5, ("given up", "current", 6)),
+        # Within its last second, a backup may not be consistent yet.
+        (104.5, ("early", "current", 6)),
+        # The later backup is not in the past of this timeline.
+        (107, ("early", "3", 6)),
+        (None, ("early", "3", 6)),
+    ],
+)
+def test_plan(archive, target, expected):
+    """A moment is restored as it was lived."""
+    plan = restore_plan.plan({"archived": 0, "backups": [EARLY, GIVEN_UP], "gaps": gaps()}, target)
+
+    assert (plan["label"], plan["timeline"], plan["last"]) == expected
+
+
+def test_damaged_backup_gives_way_but_not_in_a_drill(archive):
+    """And is named either way."""
+    known = {
+        "archived": 0,
+        "backups": [EARLY, backup("bad", 1, 2, 101, "bundle/1 manque")],
+        "gaps": [],
+    }
+    plan = restore_plan.plan(known, 103)
+
+    assert (plan["label"], "bad" in plan["skipped"][0]) == ("early", True)
+    with pytest.raises(RestoreError, match="bad est abîmée"):
+        restore_plan.plan(known, 103, fallback=False)
+
+
+def test_gap_is_refused_before_any_work(archive, monkeypatch):
+    """Up to the last commit before it, all can be had."""
+    monkeypatch.setattr(restore_plan, "_last_commit", lambda *_: 107.9)
+    known = {"archived": 0, "backups": [backup("new", 2, 3, 107)], "gaps": gaps()}
+
+    assert restore_plan.plan(known, 107.9)["label"] == "new"
+    for target in (108, None):
+        with pytest.raises(RestoreError, match="000000020000000000000005") as refused:
+            restore_plan.plan(known, target)
+        assert refused.value.reached == 107.9

@@ -84,6 +84,7 @@ def test_measures_say_what_is_late(
 ) -> None:
     """Since its appointment, thirteen hours and a half ago; the last of each kind, and the WAL."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
+    monkeypatch.setattr(keeper, "soundness", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}, taken("diff", 16) | {"stop": 200}]
     drill = {"date": 250.0, "problems": ["page abîmée"]}
     known = {"backups": rows, "archived": 300.5, "since": 50.5, "drill": drill}
@@ -105,6 +106,7 @@ def test_backup_is_ever_later(
 ) -> None:
     """Since the first appointment that was missed, whatever failed since; without WAL, no age."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
+    monkeypatch.setattr(keeper, "soundness", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}]
     known = {"backups": rows, "archived": None, "since": 50.5, "drill": None}
     keeper.measure(known, APPOINTMENTS, NOW, busy=False)
@@ -120,6 +122,26 @@ def test_backup_is_ever_later(
     keeper.measure(known, APPOINTMENTS, NOW, busy=True)
     first = (tmp_path / "measures.prom").read_text().splitlines()[0]
     assert first == f"citadelle_backup_overdue_seconds {late - 86400:.0f}"
+
+
+def test_measures_say_what_is_lacking(keeper):
+    """Not a gap older than every backup, nor a change of version; GOVERNANCE is no lock."""
+    gaps = [(2, 5, "A"), (12, 15, "B"), (20, 99, None)]
+    known = {
+        "backups": [{"last": 10, "damage": "bundle/1 manque"}],
+        "gaps": [dict(zip(("last", "next", "segment"), gap, strict=True)) for gap in gaps],
+        "copies": {"sftp": {"date": 0}, "s3": {"date": 70, "days": 60, "lock": "GOVERNANCE"}},
+    } | {"lsn": 32, "since": 50, "verified": 60, "damaged_wal": ["C"], "unexplained": False}
+
+    assert [*keeper.soundness(known)] == [
+        "citadelle_archive_lsn_bytes 32",
+        'citadelle_archive_gap_segments{segment="B"} 2',
+        "citadelle_repository_damaged 2",
+        "citadelle_verify_last_timestamp_seconds 60",
+        'citadelle_copy_last_timestamp_seconds{copie="sftp"} 50',
+        'citadelle_copy_last_timestamp_seconds{copie="s3"} 70',
+        "citadelle_copy_lock_days 0.0",
+    ]
 
 
 @pytest.fixture

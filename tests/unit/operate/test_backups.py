@@ -10,12 +10,13 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import pgbackrest, postgres
+from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.operate import backups
 from citadelle.operate import repository as repository_
 from citadelle.operate.repository import Repository
+from citadelle.recovery import target
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -83,18 +84,16 @@ def test_unreachable_moment_is_refused_with_the_nearest(minutes: float, expected
 
 def test_data_of_another_major_version_are_refused() -> None:
     """Those of the last backup before a moment count."""
-    old, new = backup(1, 10) | {"version": "17"}, backup(20, 16) | {"version": "18"}
-    found = repository(old, new)
-
-    repository_.refuse_version(found, at(30), ["18"], "conseil")
+    target.refuse_version({"version": "18"}, ["18"], "conseil")
     with pytest.raises(CitadelleError, match="PostgreSQL 17 : conseil"):
-        repository_.refuse_version(found, at(15), ["18"], "conseil")
+        target.refuse_version({"version": "17"}, ["18"], "conseil")
 
 
 @pytest.mark.parametrize(
     ("found", "expected"),
     [
         (None, "ne dit pas ce qu'il garde"),
+        (repository(backup(1, 10) | {"damage": "x"}, gaps=1), "la sauvegarde F est abîmée (x)"),
         (repository(), "aucune sauvegarde"),
         (repository(backup(1, 10), failed=61), "ne reçoit plus rien depuis"),
         (repository(backup(1, 10), gaps=1), "rien de plus récent ne se restaure"),
@@ -120,13 +119,11 @@ def test_moment_whose_wal_still_waits(
 ) -> None:
     """Older data would come back in its place: the repository receives, but is late."""
     waiting, late = at(46).timestamp(), Mock(side_effect=CitadelleError("toujours pas"))
-    state = {"backups": [backup(1, 10)], "gaps": [], "archived": at(60).timestamp()}
     monkeypatch.setattr(Patroni, "leader", lambda _: "pg1")
     monkeypatch.setattr(backups, "flush", late)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: f"{waiting}\n")
-    monkeypatch.setattr(pgbackrest, "state", lambda _: state)
     moment = None if wanted is None else at(wanted)
 
     with pytest.raises(CitadelleError, match="n'a pas tout") if refused else nullcontext():
         # A segment is left a minute after the first write into it.
-        assert backups.reach(ready, moment, ["17"], "") == (moment or at(45))
+        target.archive_all(ready, moment)

@@ -266,9 +266,10 @@ postgresql:
     external_pid_file: ""
 
     # Archivage continu : chaque segment de WAL part au dépôt des sauvegardes dès qu'il est plein, ou
-    # après tant de secondes (BACKUP_ARCHIVE_SECONDS). Dépôt muet : config/backup/archive.conf.j2.
+    # après tant de secondes (BACKUP_ARCHIVE_SECONDS). Il n'est abandonné que s'il reste moins de
+    # BACKUP_MIN_FREE_MB sur le disque, et qu'il en attend plus de BACKUP_QUEUE_MB.
     archive_mode: "on"
-    archive_command: pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-push %p
+    archive_command: /usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p
     archive_timeout: 60s
 
     # Ce qui protège les données : jamais moins, même si /config le demande.

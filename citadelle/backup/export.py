@@ -1,0 +1,199 @@
+"""The repository and the cluster's images, to a removable disk and back."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tarfile
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import IO, cast
+
+from citadelle.backup import fetch
+from citadelle.backup.export_set import IMAGES, PARTIAL, REPOSITORY, SIGNATURE, ExportSet
+from citadelle.backup.source import PLACE, Source
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import engine, jobs, pgbackrest
+from citadelle.clients.confined import labels
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import image_build, images, kept_images, render, shipping
+from citadelle.model.cluster import Cluster
+from citadelle.operate import backups, containers
+
+# Which export a repository was filled from.
+ORIGIN = f"{PLACE}/backup/export"
+# ... unless it has received WAL since.
+UNCHANGED = f"cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit || true"
+RESUME = "la même commande reprend où elle en était"
+
+
+def write(cluster: Cluster, place: Path, steps: Steps) -> Path:
+    """Write a new export in a folder, or finish the interrupted one; return where it is.
+
+    Raises:
+        CitadelleError: when the latest data could not be restored from it, or there is no room.
+    """
+    if not place.parent.is_dir():
+        raise CitadelleError(f"{place.parent} n'existe pas : le disque est-il monté ?")
+    source = Source(cluster)
+    source.prepare(steps)
+    if Patroni(cluster).leader():
+        with steps.step("Dernier WAL au dépôt"):
+            backups.flush_whole(cluster)
+    if containers.health(cluster)[f"{source.node}-jobs"] in containers.RUNNING:
+        with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as tell:
+            backups.verify(cluster, tell)
+    else:
+        console.print("[yellow]⚠[/] Le dépôt est arrêté : exporté sans « invoke backup.verify ».")
+    found = source.survey(fallback=False)
+    if refusal := found.get("refusal"):
+        raise CitadelleError(f"Rien n'est exporté : {refusal}. Voir « invoke backup.check ».")
+    place.mkdir(exist_ok=True)
+    # Another repository has other keys: its files do not complete this one's.
+    work = ExportSet.resumed(place / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
+    with steps.step("Sauvegardes et WAL") as tell:
+        _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), tell)
+    names = [images.name(cluster.topology, stage) for stage in images.STAGES]
+    with steps.step("Images du cluster"), _piped("save", *names) as (_, saved):
+        work.add(IMAGES, time.time(), saved, lambda _: None)
+    notice = render.template("backup/export.txt.j2", s=cluster.settings, images=names)
+    (work.folder / "LISEZMOI.txt").write_text(notice, encoding="utf-8")
+    with steps.step("Chaque fichier relu sur le disque") as tell:
+        total = sum(file.size for file in work.files.values())
+        work.seal(cluster.settings.backup_key, _counter(total, tell))
+    done = work.folder.rename(place / f"{cluster.name}-{datetime.now(UTC):%Y%m%d-%H%M%S}")
+    os.sync()
+    kept_images.remember(cluster, done)
+    return done
+
+
+def _write_repository(
+    source: Source, work: ExportSet, until: tuple[int, float], tell: Callable[[str], None]
+) -> None:
+    present = {name.removeprefix(REPOSITORY): file.size for name, file in work.files.items()}
+    argv = source.reader().argv(*pgbackrest.program("repository_files"), interactive=True)
+    with _piped(*argv) as (asked, answer):
+        asked.write(json.dumps([present, *until]).encode())
+        asked.close()
+        with tarfile.open(fileobj=answer, mode="r|", bufsize=2**20) as stream:
+            total, free = int(stream.pax_headers["total"]), shutil.disk_usage(work.folder).free
+            _refuse_full(work.folder.parent, free, total)
+            count = _counter(total, tell)
+            for member in stream:
+                if member.isfile() and (content := stream.extractfile(member)):
+                    work.add(REPOSITORY + member.name, member.mtime, content, count)
+        answer.read()
+
+
+def _refuse_full(place: object, free: int, needed: int) -> None:
+    if needed > free:
+        raise CitadelleError(
+            f"{place} : {free >> 20} Mio libres, {needed >> 20} nécessaires au moins. Faites de la "
+            f"place ; {RESUME}."
+        )
+
+
+def load(source: Source, place: Path, steps: Steps) -> None:
+    """Fill an empty repository from an export, and have its images if there are none here.
+
+    Raises:
+        CitadelleError: for an export that is damaged or another cluster's, or a repository that
+            has other backups.
+    """
+    cluster = source.cluster
+    backups.require(cluster.topology)
+    found = ExportSet.opened(place, cluster.settings.backup_key)
+    load_images(cluster, place, steps)
+    source.prepare(steps)
+    for volume in source.volumes.values() if source.temporary else ():
+        engine.docker("volume", "create", *labels(cluster), volume)
+    identity, writer = (found.folder / SIGNATURE).read_text().strip(), source.writer()
+    again = writer.run("sh", "-c", UNCHANGED).strip() == identity
+    if again and not source.is_empty():
+        console.print("Le dépôt a déjà cet export.")
+        return
+    fetch.refuse_filled(source)
+    with steps.step("Sauvegardes et WAL de l'export") as tell:
+        _load_repository(source, found, tell)
+    writer.run("sh", "-c", f"cat > {ORIGIN}", stdin=identity.encode())
+    fetch.read_back(source)
+
+
+def load_images(cluster: Cluster, place: Path, steps: Steps) -> None:
+    """Take the images of an export, unless the engine has the cluster's."""
+    if images.ready(cluster.topology):
+        return
+    found = ExportSet.opened(place, cluster.settings.backup_key)
+    cluster.home.build.mkdir(exist_ok=True)
+    # A copy: the engine gets what was checked, whatever the disk gives the second time.
+    with (
+        steps.step("Images de l'export"),
+        tempfile.NamedTemporaryFile(dir=cluster.home.build) as copy,
+    ):
+        copy.writelines(found.read(IMAGES))
+        copy.flush()
+        engine.docker("load", f"--input={copy.name}", seconds=shipping.SHIP_SECONDS)
+    image_build.follow_edition(cluster.topology)
+    if not images.ready(cluster.topology):
+        console.print(
+            f"[yellow]⚠[/] {plain(str(found.folder))} vient d'une autre version de Citadelle : les "
+            "images de celle-ci vont être construites, ce qui demande un miroir Debian."
+        )
+
+
+def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], None]) -> None:
+    """Send the files as one tar stream; backup.info last, once all others were read whole."""
+    files = [file for file in found.files.values() if file.name.startswith(REPOSITORY)]
+    listing = ("find", PLACE, "-type", "f", "-printf", f"{REPOSITORY}%P %s %Ts\\n")
+    present = {*source.writer().run(*listing).splitlines()}
+    files = [one for one in files if f"{one.name} {one.size} {int(one.date)}" not in present]
+    total = sum(file.size for file in files)
+    free = int(source.writer().run("df", "--output=avail", "-B1", f"{PLACE}/backup").split()[-1])
+    _refuse_full(source.node, free, total)
+    count = _counter(total, tell)
+    script = f"umask 027; exec tar --extract --directory={PLACE}"
+    with _piped(*source.writer().argv("sh", "-c", script, interactive=True)) as (stream, _):
+        for file in sorted(files, key=lambda one: one.name.endswith("/backup.info")):
+            member = tarfile.TarInfo(file.name.removeprefix(REPOSITORY))
+            member.size, member.mtime, member.mode = file.size, file.date, 0o640
+            chunks = found.read(file.name)
+            checked = [*chunks] if file.name.endswith(".info") else chunks
+            stream.write(member.tobuf())
+            for chunk in checked:
+                count(stream.write(chunk))
+            stream.write(bytes(-file.size % tarfile.BLOCKSIZE))
+        stream.write(bytes(2 * tarfile.BLOCKSIZE))
+
+
+@contextmanager
+def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
+    """Yield the input and the output of ``docker``; CitadelleError unless it ends well."""
+    pipe, whole = subprocess.PIPE, False
+    with tempfile.TemporaryFile("w+", errors="replace") as errors:
+        with (
+            suppress(BrokenPipeError, tarfile.TarError),
+            subprocess.Popen(engine.command(*argv), stdin=pipe, stdout=pipe, stderr=errors) as work,
+        ):
+            yield cast("IO[bytes]", work.stdin), cast("IO[bytes]", work.stdout)
+            whole = True
+        if work.returncode or not whole:
+            errors.seek(0)
+            raise CitadelleError(f"Copie interrompue : {backups.reason(errors.read())} ; {RESUME}.")
+
+
+def _counter(total: int, tell: Callable[[str], None]) -> Callable[[int], None]:
+    start, done = time.monotonic(), 0
+
+    def count(size: int) -> None:
+        nonlocal done
+        done += size
+        tell(jobs.shown(done, total, done, time.monotonic() - start))
+
+    return count

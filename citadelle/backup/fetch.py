@@ -1,0 +1,116 @@
+"""A lost repository, brought back from its copy on an SFTP server or in an S3 bucket."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from citadelle.backup.source import PLACE, Source
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import engine, jobs
+from citadelle.clients.confined import labels, owned
+from citadelle.deploy import delivery, images
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import Role
+from citadelle.operate import backups, repository
+
+ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
+PROGRAM = ("/usr/bin/python3", "/usr/local/lib/citadelle/mirror.py", "fetch")
+
+
+class UnusableError(CitadelleError):
+    """Nothing can be restored from what came back."""
+
+
+def run(
+    cluster: Cluster,
+    steps: Steps,
+    name: str = "",
+    kind: str = "",
+    at: datetime | None = None,
+    *,
+    typed: str = "",
+) -> None:
+    """Fill an empty repository from a copy, as that was at a moment; or attach to that work.
+
+    Raises:
+        CitadelleError: when .env names no such copy, the repository is not empty, or what came
+            back cannot be restored.
+    """
+    kind, source = _kind(cluster, kind), Source(cluster)
+    options = {"from": kind, "name": name, "at": typed or at}
+    request = " ".join(f'--{option} "{value}"' for option, value in options.items() if value)
+    source.prepare(steps)
+    container = cluster.topology.container(f"{source.node}-fetch")
+    if container not in owned(cluster, "container", [container.machine]):
+        refuse_filled(source)
+        _start(source, container, kind, name, str(at.timestamp()) if at else "", request=request)
+    (work,) = engine.inspect("container", container)
+    if (other := work["Config"]["Labels"]["fr.citadelle.request"]) != request:
+        raise CitadelleError(
+            f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
+            f"« docker rm --force {container} » l'arrête."
+        )
+    with steps.step("Copie rendue par le second dépôt") as tell:
+        with jobs.reports("logs", "--follow", container) as rows:
+            end = jobs.watch(rows, tell)
+        if end or not engine.inspect("container", container)[0]["State"]["Running"]:
+            engine.docker("rm", "--force", container)
+        if error := end.get(
+            "error", "plus de nouvelles de son conteneur ; la même commande reprend"
+        ):
+            raise CitadelleError(f"Copie impossible : {error}.")
+    try:
+        read_back(source)
+    except UnusableError as error:
+        # What this fetch wrote, and nothing that was there before.
+        source.writer().run("find", PLACE, "-type", "f", "-newerct", work["Created"], "-delete")
+        raise CitadelleError(
+            f"{error}\nSi cette copie a été altérée : « invoke backup.fetch --at MOMENT » la rend "
+            "telle qu'elle était avant."
+        ) from None
+
+
+def _kind(cluster: Cluster, wanted: str) -> str:
+    known = [kind for kind in cluster.settings.backup_copies if wanted in ("", kind)]
+    if not known:
+        raise CitadelleError(
+            "Aucun second dépôt de cette sorte dans .env (BACKUP_COPY_ADDRESS, BACKUP_S3_ADDRESS)."
+        )
+    if known[1:]:
+        raise CitadelleError("Deux copies dans .env : choisissez, --from sftp ou --from s3.")
+    return known[0]
+
+
+def _start(source: Source, container: str, kind: str, *arguments: str, request: str) -> None:
+    cluster, s = source.cluster, source.cluster.settings
+    mirror = next(c for c in cluster.topology.containers if c.role is ROLES[kind])
+    delivery.deliver(cluster, images.name(cluster.topology, "pod"), [mirror])
+    options = [f"--volume={cluster.name}_conf-{mirror.name}:/etc/citadelle:ro"]
+    if kind == "s3":
+        options.append(f"--add-host={s.backup_s3_name}:{s.backup_s3_address}")
+    writer = source.writer(*options, *labels(cluster, copy="", request=request), network="bridge")
+    writer.detach(container, *PROGRAM, *arguments)
+
+
+def refuse_filled(source: Source) -> None:
+    """Raise CitadelleError when there are backups already: they may be newer than a copy."""
+    if not source.is_empty():
+        raise CitadelleError(
+            f"{source.node} garde déjà des sauvegardes : rien n'a été touché. Pour prendre quand "
+            "même celles de la copie : « invoke down », puis « docker volume rm "
+            f"{' '.join(source.volumes.values())} »."
+        )
+
+
+def read_back(source: Source) -> None:
+    """Show what can be restored; CitadelleError when nothing can."""
+    try:
+        found = source.survey()
+    except CitadelleError as error:
+        raise (UnusableError if "BACKUP_KEY" in str(error) else CitadelleError)(error) from None
+    if "refusal" in found and not found.get("reached"):
+        raise UnusableError(f"Rien ne se restaure de cette copie : {found['refusal']}.")
+    console.print(backups.listed(repository.read(found), source.cluster.settings))
+    for problem in found["plan"]["skipped"] if "plan" in found else [found["refusal"]]:
+        console.print(f"[yellow]⚠[/] {plain(problem)}")

@@ -1,0 +1,86 @@
+"""The volumes of a repository, read by short-lived containers: the cluster need not run."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from citadelle import pki
+from citadelle.base.progress import Steps
+from citadelle.clients import pgbackrest
+from citadelle.clients.confined import Confined
+from citadelle.deploy import delivery, image_build, images
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import COPY, UID, Container, Role
+from citadelle.operate import backups, workstations
+
+PLACE = "/var/lib/pgbackrest"
+
+
+@dataclass(frozen=True)
+class Source:
+    """The cluster's repository; or, ``temporary``, one that holds an export for a restored copy."""
+
+    cluster: Cluster
+    temporary: bool = False
+
+    @property
+    def node(self) -> str:
+        """The node on whose machine it is."""
+        return self.cluster.topology.backup[0]
+
+    @property
+    def volumes(self) -> dict[str, str]:
+        """Its volumes, by their folder in the repository."""
+        own = f"{self.node}-{COPY}-{{}}" if self.temporary else f"{{}}-{self.node}"
+        return {
+            part: self.cluster.topology.there(f"{self.cluster.name}_{own.format(part)}", self.node)
+            for part in ("archive", "backup")
+        }
+
+    @property
+    def read_only(self) -> list[str]:
+        """Docker's options to read it, with its key."""
+        key = f"--volume={self.cluster.name}_conf-{self.node}-{COPY}:/etc/citadelle:ro"
+        return [key, *self._mounts("ro")]
+
+    def _mounts(self, mode: str) -> list[str]:
+        return [f"--volume={name}:{PLACE}/{part}:{mode}" for part, name in self.volumes.items()]
+
+    def _image(self, stage: str) -> str:
+        return self.cluster.topology.there(images.name(self.cluster.topology, stage), self.node)
+
+    def prepare(self, steps: Steps) -> None:
+        """Have the images and the key that read it; no container of the cluster is touched."""
+        cluster = self.cluster
+        backups.require(cluster.topology)
+        pki.require(cluster)
+        workstations.take_images(cluster, steps)
+        image_build.build(cluster, steps)
+        image_build.send(cluster, steps)
+        reader = Container(f"{self.node}-{COPY}", Role.COPY, self.node)
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), [reader])
+
+    def reader(self) -> Confined:
+        """Return a container that reads it; what it prints is in no log of the engine."""
+        options = [*self.read_only, "--tmpfs=/tmp", "--log-driver=none"]
+        return Confined(self._image("pg"), user="postgres", options=options)
+
+    def writer(self, *options: str, network: str = "none") -> Confined:
+        """Return a container that writes it, without its key; PostgreSQL's group reads that."""
+        user = f"{UID[Role.MIRROR]}:{UID[Role.PG]}"
+        own = [*self._mounts("rw"), "--tmpfs=/tmp", *options]
+        return Confined(self._image("mirror"), network=network, user=user, options=own)
+
+    def survey(self, to: datetime | None = None, *, fallback: bool = True) -> dict[str, Any]:
+        """Return its state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
+        wanted = json.dumps({"target": to.timestamp() if to else None, "fallback": fallback})
+        argv = (*pgbackrest.program("restore_plan"), wanted)
+        return dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
+
+    def is_empty(self) -> bool:
+        """Tell whether it lacks what makes a repository, as after an interrupted copy into it."""
+        found = self.writer().run("find", PLACE, "-maxdepth", "3", "-name", "backup.info")
+        return not found.strip()

@@ -1,0 +1,80 @@
+"""Which backups are damaged: files that are missing or short, checksums that are wrong."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from archives import BACKUPS, CHECKED, PGBACKREST, VERIFIED, info, processes, replace
+
+# In the output of `pgbackrest verify`, which exits 0 whatever it finds.
+INVALID_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
+INVALID_WAL = re.compile(r"invalid \w+ '?(\d+-\d+/[0-9A-F]{16}/[0-9A-F]{24}-[\w.]+)")
+STATUS = re.compile(r"^\s*status: (\w+)", re.MULTILINE)
+
+
+def expected(manifest: Iterable[str]) -> Iterator[tuple[str, int]]:
+    """Yield each file that a backup stores itself, and the size that it has at least."""
+    section = ""
+    for line in manifest:
+        if line.startswith("["):
+            section = line.strip()
+        elif section == "[target:file]" and line.strip():
+            name, _, value = line.rpartition("={")
+            file = json.loads("{" + value)
+            if "reference" in file or not file["size"]:
+                continue
+            size = file.get("repo-size", file["size"])
+            if "bni" in file:
+                yield f"bundle/{file['bni']}", file.get("bno", 0) + size
+            else:
+                yield name + (".pgbi" if "bim" in file else ".zst"), size
+
+
+def missing(label: str) -> str | None:
+    """Return, in French, the first file that a backup lacks; only its manifest is read."""
+    argv = [*PGBACKREST, "repo-get", f"backup/main/{label}/backup.manifest"]
+    with subprocess.Popen(
+        argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, errors="replace"
+    ) as manifest:
+        try:
+            for name, size in expected(manifest.stdout or ()):
+                path = BACKUPS / label / name
+                if not path.is_file():
+                    return f"{name} manque"
+                if path.stat().st_size < size:
+                    return f"{name} est tronqué"
+        except (ValueError, KeyError):
+            return "backup.manifest est illisible"
+    return "backup.manifest manque, ou est illisible" if manifest.returncode else None
+
+
+def check() -> None:
+    """Look for the files of every backup, and record what is missing."""
+    labels = [backup["label"] for backup in info()["backup"]]
+    found = {label: reason for label in labels if (reason := missing(label))}
+    replace(CHECKED, json.dumps({"date": time.time(), "backups": found}))
+
+
+def verify(tell: Callable[..., None]) -> None:
+    """Have pgBackRest read every backup and every segment, and record what is wrong."""
+    tell(phase="verify")
+    check()
+    options = ("--output=text", "--verbose", "--log-level-console=info", processes())
+    done = subprocess.run([*PGBACKREST, *options, "verify"], capture_output=True, check=False)
+    said = (done.stdout + done.stderr).decode(errors="replace")
+    if done.returncode or not STATUS.search(said):
+        raise OSError(said)
+    replace(VERIFIED, json.dumps({"date": time.time(), **findings(said)}))
+
+
+def findings(said: str) -> dict[str, Any]:
+    """Return what the output of `pgbackrest verify` says is damaged."""
+    backups = dict.fromkeys(INVALID_BACKUP.findall(said), "pgbackrest verify la refuse")
+    wal = sorted({*INVALID_WAL.findall(said)})
+    unexplained = {*STATUS.findall(said)} != {"ok"} and not (backups or wal)
+    return {"backups": backups, "wal": wal, "unexplained": unexplained}

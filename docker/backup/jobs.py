@@ -1,0 +1,101 @@
+"""Backups and verifications, as processes that outlive whoever asked for them.
+
+``jobs.py KIND [attach]`` starts one after the one under way, and prints its progress as lines of
+JSON; the last one has ``error``. With ``attach``, one of that kind that is under way will do.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import resource
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import IO, Any
+
+import integrity
+import take
+from archives import replace
+
+VERIFY = "verify"
+LOOK_SECONDS = 0.1
+ERROR_LETTERS = 4000
+
+
+def _file(kind: str) -> Path:
+    """Return where progress is written: one backup at a time, and one verification beside it."""
+    return Path(tempfile.gettempdir()) / (VERIFY if kind == VERIFY else "backup")
+
+
+def _lock(kind: str) -> IO[str] | None:
+    """Return the lock, held until it is closed; None while a job has it."""
+    lock = _file(kind).with_suffix(".lock").open("w")
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        lock.close()
+        return None
+    return lock
+
+
+def running(kind: str) -> bool:
+    """Tell whether a job holds the lock of this kind."""
+    if lock := _lock(kind):
+        lock.close()
+    return lock is None
+
+
+def status(kind: str) -> dict[str, Any]:
+    """Return what the last job said."""
+    return dict(json.loads(_file(kind).read_bytes())) if _file(kind).exists() else {}
+
+
+def start(kind: str) -> bool:
+    """Start a job, which inherits the lock; False when another one has it."""
+    if (lock := _lock(kind)) is None:
+        return False
+    with lock:
+        replace(_file(kind), json.dumps({"kind": kind}))
+        argv = ["setsid", "--fork", sys.executable, __file__, kind, "run"]
+        mute = subprocess.DEVNULL
+        subprocess.run(
+            argv, stdin=mute, stdout=mute, stderr=mute, pass_fds=[lock.fileno()], check=True
+        )
+    return True
+
+
+def run(kind: str) -> None:
+    """Do the job."""
+
+    def tell(**progress: object) -> None:
+        replace(_file(kind), json.dumps({"kind": kind, "at": time.time(), **progress}))
+
+    try:
+        integrity.verify(tell) if kind == VERIFY else take.backup(kind, tell)
+    except (OSError, subprocess.SubprocessError) as error:
+        tell(error=str(error)[-ERROR_LETTERS:] or "aucune explication")
+    else:
+        tell(error="", peak_kib=resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
+
+
+def follow(kind: str, *, attach: bool) -> None:
+    """Print the progress of a job until it ends."""
+    while not start(kind) and not (attach and status(kind).get("kind") == kind):
+        print(json.dumps({"phase": "queued"}), flush=True)
+        time.sleep(1)
+    shown = None
+    while running(kind) and "error" not in (found := status(kind)):
+        if found != shown:
+            print(json.dumps(shown := found), flush=True)
+        time.sleep(LOOK_SECONDS)
+    print(json.dumps({"error": "son processus a été tué"} | status(kind)), flush=True)
+
+
+if __name__ == "__main__":
+    if "run" in sys.argv[2:]:
+        run(sys.argv[1])
+    else:
+        follow(sys.argv[1], attach="attach" in sys.argv[2:])

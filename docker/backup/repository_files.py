@@ -1,0 +1,72 @@
+"""Which files of the repository go into a copy of it; as a program, those files as a tar stream.
+
+On standard input, in JSON: the sizes of the files that the reader already has; then up to which
+segment, and as of when, the archive was seen whole.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import sys
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from wal_index import SEGMENT, number
+
+REPOSITORY = Path("/var/lib/pgbackrest")
+
+
+def lists() -> dict[str, bytes]:
+    """Return the files that name the backups; read first and written last, they never lie."""
+    found = (*REPOSITORY.glob("*/main/*.info"), *REPOSITORY.glob("*/main/*.info.copy"))
+    return {str(p.relative_to(REPOSITORY)): p.read_bytes() for p in found if not p.is_symlink()}
+
+
+def unfinished() -> list[str]:
+    """Return the folders of backups that are being taken, or were interrupted."""
+    folders = REPOSITORY.glob("backup/main/[0-9]*")
+    return [str(f.relative_to(REPOSITORY)) for f in folders if not (f / "backup.manifest").exists()]
+
+
+def contents() -> Iterator[Path]:
+    """Yield the files of finished backups and of the WAL archive; they never change."""
+    skipped = {REPOSITORY / folder for folder in unfinished()}
+    for top in sorted({*REPOSITORY.glob("*/main/*")} - skipped):
+        for folder, _, names in () if top.is_symlink() else os.walk(top):
+            paths = (Path(folder, name) for name in sorted(names) if not name.endswith(".tmp"))
+            yield from (path for path in paths if path.is_file() and not path.is_symlink())
+
+
+def main() -> None:
+    """Write the stream; its header has the number of bytes that follow."""
+    (present, segment, seen), last = json.load(sys.stdin), lists()
+
+    def later(path: Path) -> bool:
+        """Tell a segment that may have overtaken one that is still on its way."""
+        archived = SEGMENT.fullmatch(path.name)
+        return bool(archived and number(path.name) > segment and path.stat().st_mtime > seen)
+
+    sizes = {
+        str(path.relative_to(REPOSITORY)): path.stat().st_size
+        for path in contents()
+        if not later(path)
+    }
+    wanted = [name for name, size in sizes.items() if present.get(name) != size]
+    header = {"total": str(sum(sizes[name] for name in wanted))}
+    with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", pax_headers=header) as stream:
+        for name in wanted:
+            stream.add(REPOSITORY / name, name)
+        for name, content in last.items():
+            member = stream.gettarinfo(REPOSITORY / name, name)
+            member.size = len(content)
+            stream.addfile(member, io.BytesIO(content))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except OSError as error:
+        sys.exit(str(error))

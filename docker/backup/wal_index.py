@@ -1,0 +1,100 @@
+"""The archived WAL segments, as ranges without a gap.
+
+A folder holds 256 segments, and is listed again only when it has changed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import tempfile
+import time
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+from typing import Any, NamedTuple
+
+SEGMENT_BYTES = 16 * 2**20
+# Timeline, then the segment's number in two parts. Not « ….pgbackrest.tmp », still being written.
+SEGMENT = re.compile(r"[0-9A-F]{16}000000[0-9A-F]{2}-[^.]+(\.\w+)?")
+# « 18-2 » is the second version of PostgreSQL that this repository has known.
+VERSION = re.compile(r"\d+-(\d{1,6})")
+CACHE = Path(tempfile.gettempdir()) / "wal-index.json"
+# A folder may change twice within one tick of its file system's clock.
+SETTLED_SECONDS = 2
+
+
+class Range(NamedTuple):
+    """Consecutive segments of one timeline, and when the first and the last arrived."""
+
+    version: int
+    timeline: int
+    first: int
+    last: int
+    since: float
+    until: float
+
+
+def number(wal: str) -> int:
+    """Return the number of a segment by its name."""
+    return int(wal[8:16], 16) * 256 + int(wal[22:24], 16)
+
+
+def name(timeline: int, segment: int) -> str:
+    """Return the name of a segment by its number."""
+    return f"{timeline:08X}{segment // 256:08X}{segment % 256:08X}"
+
+
+def version(folder: str) -> int:
+    """Return the number of the version whose WAL a folder holds; 0 for a foreign folder."""
+    found = VERSION.fullmatch(folder)
+    return int(found[1]) if found else 0
+
+
+def ranges(archive: Path) -> list[Range]:
+    """Return all that the archive holds."""
+    try:
+        cached = json.loads(CACHE.read_bytes())
+    except (OSError, ValueError):
+        cached = {}
+    settled: dict[str, Any] = {}
+    found: list[Range] = []
+    for parent in _folders(str(archive)):
+        for folder in _folders(parent.path):
+            with contextlib.suppress(OSError):  # expired meanwhile
+                changed = folder.stat().st_mtime
+                seen, rows = cached.get(folder.path, (None, []))
+                if seen != changed:
+                    rows = [*_listed(Path(folder.path), version(parent.name))]
+                if changed < time.time() - SETTLED_SECONDS:
+                    settled[folder.path] = [changed, rows]
+                found += map(Range._make, rows)
+    if settled != cached:
+        new = CACHE.with_suffix(f".{os.getpid()}")
+        new.write_text(json.dumps(settled))
+        new.replace(CACHE)
+    return found
+
+
+def _folders(path: str) -> list[os.DirEntry[str]]:
+    try:
+        with os.scandir(path) as entries:
+            return [entry for entry in entries if entry.is_dir(follow_symlinks=False)]
+    except OSError:
+        return []
+
+
+def _listed(folder: Path, of_version: int) -> Iterator[Range]:
+    with os.scandir(folder) as entries:
+        files = {
+            (int(entry.name[:8], 16), number(entry.name)): entry
+            for entry in entries
+            if SEGMENT.fullmatch(entry.name) and entry.is_file(follow_symlinks=False)
+        }
+    ranked = enumerate(sorted(files))
+    for (timeline, _), group in groupby(ranked, lambda row: (row[1][0], row[1][1] - row[0])):
+        keys = [key for _, key in group]
+        since, until = (files[key].stat().st_mtime for key in (keys[0], keys[-1]))
+        yield Range(of_version, timeline, keys[0][1], keys[-1][1], since, max(since, until))

@@ -1,0 +1,105 @@
+"""A real MinIO over TLS, on the address that this machine has on Docker's default bridge."""
+
+import base64
+import hashlib
+import os
+import secrets
+import shutil
+import socket
+import subprocess
+from contextlib import contextmanager
+from dataclasses import dataclass
+from ipaddress import ip_network
+from pathlib import Path
+from urllib.parse import quote
+from xml.etree import ElementTree
+
+from citadelle.base.progress import wait_until
+from citadelle.base.workspace import ROOT
+from citadelle.clients import engine
+
+NAME, USER = "s3.example.test", "citadelle"
+PACKAGE = "minio-server=2025.01.20.14.49.07"
+LOCK = (
+    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>"
+    "<DefaultRetention><Mode>{}</Mode><Days>60</Days></DefaultRetention>"
+    "</Rule></ObjectLockConfiguration>"
+)
+
+
+def program():
+    """Return MinIO's server, installed from conda-forge unless the machine has one."""
+    own = ROOT / "build" / "minio"
+    found = shutil.which("minio") or own / "bin" / "minio"
+    if not Path(found).exists():
+        assert shutil.which("micromamba"), "ce test demande minio, ou micromamba qui l'installe"
+        install = ["micromamba", "create", "-qy", "-p", own, "-c", "conda-forge", PACKAGE]
+        subprocess.run(install, check=True)
+    return found
+
+
+@dataclass(frozen=True)
+class Minio:
+    """The server; its only account has every right, and is the cluster's too."""
+
+    address: str
+    port: int
+    secret: str
+    authority: Path
+
+    def ask(self, method, path, body="", *headers):
+        """Return the status and the text of a signed request."""
+        md5 = base64.b64encode(hashlib.md5(body.encode(), usedforsecurity=False).digest()).decode()
+        sha = hashlib.sha256(body.encode()).hexdigest()
+        argv = ["curl", "-s", "--noproxy", "*", "-X", method, "-w", "%{http_code}", "-K", "-"]
+        argv += ["--aws-sigv4", "aws:amz:us-east-1:s3", "--cacert", self.authority]
+        argv += ["--resolve", f"{NAME}:{self.port}:{self.address}", "--data-binary", body]
+        for header in (f"Content-MD5: {md5}", f"x-amz-content-sha256: {sha}", *headers):
+            argv += ["-H", header]
+        argv += ["-H", "Content-Type: application/xml", f"https://{NAME}:{self.port}/{path}"]
+        user = f"user = {USER}:{self.secret}"
+        said = subprocess.run(argv, input=user, capture_output=True, text=True, check=False).stdout
+        return int(said[-3:]), said[:-3]
+
+    def lock(self, bucket, mode):
+        """Set a bucket's default retention."""
+        assert self.ask("PUT", f"{bucket}?object-lock=", LOCK.format(mode)) == (200, "")
+
+    def versions(self, bucket):
+        """Return the path and the identifier of each version."""
+        listing = ElementTree.fromstring(self.ask("GET", f"{bucket}?versions=")[1])  # noqa: S314
+        assert listing.findtext("{*}IsTruncated") == "false"
+        rows = listing.iterfind("{*}Version")
+        return [
+            (f"{bucket}/{quote(r.findtext('{*}Key'))}", r.findtext("{*}VersionId")) for r in rows
+        ]
+
+
+@contextmanager
+def running(folder):
+    """Start it, with its data and its certificate in a folder."""
+    (bridge,) = engine.inspect("network", "bridge")
+    address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
+    with socket.create_server((address, 0)) as free:
+        port = free.getsockname()[1]
+    (certs := folder / "certs").mkdir()
+    make = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={NAME} -keyout private.key"
+    make += f" -out public.crt -addext subjectAltName=DNS:{NAME}"
+    subprocess.run(make.split(), cwd=certs, check=True, capture_output=True)
+    server = Minio(address, port, secrets.token_hex() + "/+", certs / "public.crt")
+    variables = {
+        "ROOT_USER": USER,
+        "ROOT_PASSWORD": server.secret,
+        "BROWSER": "off",
+        "UPDATE": "off",
+    }
+    environment = os.environ | {f"MINIO_{name}": value for name, value in variables.items()}
+    argv = [program(), "server", "--quiet", f"--address={address}:{port}", f"--certs-dir={certs}"]
+    with subprocess.Popen([*argv, folder / "data"], env=environment) as process:
+        try:
+            wait_until(
+                lambda: None if (a := server.ask("GET", ""))[0] == 200 else str(a), "MinIO", 60
+            )
+            yield server
+        finally:
+            process.terminate()

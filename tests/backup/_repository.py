@@ -1,0 +1,81 @@
+"""Damage to the cluster's own repository, undone afterwards; and rows in segments of their own."""
+
+from contextlib import contextmanager
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import connect, engine, pgbackrest
+from citadelle.clients.confined import owned
+from citadelle.operate import backups, removal
+from tests.busy._operations import COMMAND_SECONDS
+from tests.operator import invoke
+
+PLACE = "/var/lib/pgbackrest"
+KEPT = f"{PLACE}/backup/kept"
+
+
+def shell(cluster, script, *arguments):
+    """Run a few lines beside the repository."""
+    jobs = pgbackrest.jobs(cluster.topology)
+    return engine.execute(jobs, "sh", "-euc", script, "sh", *arguments).strip()
+
+
+def segment_file(cluster, segment):
+    """Return the path of an archived segment."""
+    return shell(cluster, f'find {PLACE}/archive -name "$1-*"', segment)
+
+
+@contextmanager
+def damaged(cluster, path, how):
+    """Run a command on a file or a folder, then put it back as it was."""
+    shell(cluster, f'cp -a "$1" {KEPT}; {how} "$1"', path)
+    try:
+        yield
+    finally:
+        shell(cluster, f'rm -rf "$1"; mv {KEPT} "$1"', path)
+
+
+def sql(cluster, statement, *values):
+    """Run a statement as the application; return its first value, if it has one."""
+    with connect.connection(cluster, "rw") as connection:
+        cursor = connection.execute(statement, values or None)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+def now(cluster):
+    """Return the primary's time, as psql prints it."""
+    return sql(cluster, "SELECT clock_timestamp()::text")
+
+
+def refused(cluster, *task, code=2, stdin=""):
+    """Run a task that must fail, and return what it printed, on one line."""
+    done = invoke(cluster.home, *task, stdin=stdin, seconds=COMMAND_SECONDS)
+    print(done.stdout, done.stderr)
+    assert done.returncode == code
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def copied(cluster, kind):
+    """Have the copy made now, and return what is said of it."""
+    before = pgbackrest.state(cluster.topology)["copies"][kind]["date"]
+    name = f"{cluster.topology.backup[0]}-{'s3' if kind == 's3' else 'mirror'}"
+    engine.docker("restart", cluster.topology.container(name))
+
+    def missing():
+        found = pgbackrest.state(cluster.topology)["copies"][kind]
+        return None if found["date"] > before else str(found)
+
+    wait_until(missing, "Copie", 180)
+    return pgbackrest.state(cluster.topology)["copies"][kind]
+
+
+def burn(cluster):
+    """Leave nothing of the cluster but its home's .env and certificates."""
+    removal.down(cluster)
+    engine.docker("volume", "rm", *owned(cluster, "volume"))
+    cluster.home.compose_env.unlink()
+
+
+def take(cluster, kind):
+    """Take a backup, and return what the repository says of it."""
+    backups.take(cluster, kind, lambda _: None)
+    return pgbackrest.state(cluster.topology)["backups"][-1]

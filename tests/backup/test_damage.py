@@ -1,0 +1,164 @@
+"""A damaged repository: no command reports success, each names what is lacking."""
+
+import re
+import subprocess
+from datetime import datetime
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, pgbackrest
+from citadelle.operate import backups, removal, repository, status
+from citadelle.recovery import aside, in_place
+from tests.backup._repository import PLACE, damaged, now, refused, segment_file, shell, sql, take
+from tests.busy._operations import succeed
+from tests.operator import argv, change_env, environment
+
+TRUNCATE = "truncate --size=100"
+TABLE = ("restore", "--aside", "--table", "public.batches", "--to")
+
+
+@pytest.fixture(scope="module")
+def batches(arena):
+    """After a backup, four batches of 100 rows, each in its segment; then the table is dropped."""
+    sql(arena, "CREATE TABLE batches (n int)")
+    take(arena, "full")
+    segments = []
+    for _ in range(4):
+        insert = "INSERT INTO batches SELECT generate_series(1, 100)"
+        segments.append(sql(arena, f"{insert} RETURNING pg_walfile_name(pg_current_wal_lsn() + 1)"))
+        backups.flush(arena)
+    moment = now(arena)
+    sql(arena, "DROP TABLE batches")
+    backups.flush(arena)
+    return SimpleNamespace(moment=moment, third=segments[2], file=segment_file(arena, segments[2]))
+
+
+def rows_back(arena):
+    """Return how many rows came back, and drop them again."""
+    found = sql(arena, "SELECT count(*) FROM batches")
+    sql(arena, "DROP TABLE batches")
+    return found
+
+
+@pytest.mark.parametrize("how", [pytest.param(TRUNCATE, marks=pytest.mark.essential), "rm"])
+def test_segment_is_named_with_the_last_moment(arena, batches, how):
+    """No row comes back and no copy stays; the moment that it names gives the first two batches."""
+    # Paused: it would close the gap by a backup, from which the other tests would then start.
+    keeper = pgbackrest.jobs(arena.topology)
+    engine.docker("kill", "--signal=STOP", keeper)
+    try:
+        with damaged(arena, batches.file, how):
+            said = refused(arena, *TABLE, batches.moment)
+            assert batches.third in said
+            assert not aside.exists(arena)
+            succeed(arena, *TABLE, re.search(r'--to "(.+?)"', said)[1])
+    finally:
+        engine.docker("restart", "--time=0", keeper)
+
+    assert rows_back(arena) == 200
+
+
+def test_latest_does_not_stop_at_a_damaged_segment(arena, batches):
+    """PostgreSQL takes it for the end of the WAL."""
+    with damaged(arena, batches.file, TRUNCATE):
+        assert batches.third in refused(arena, "restore", "--aside", "--to", "dernier")
+
+
+def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches):
+    """The same command goes on from the replay, and stops at the target, not past it."""
+    copy = aside.copy_of(arena)
+
+    def elsewhere():
+        return None if copy.request() and batches.third in engine.logs(copy.name) else "pas encore"
+
+    with damaged(arena, batches.file, "chmod 0"):
+        with subprocess.Popen(argv(*TABLE, batches.moment), env=environment(arena.home)) as first:
+            wait_until(elsewhere, "Rejeu devant le segment illisible", 120)
+            first.kill()
+        assert copy.running()
+        engine.docker("kill", copy.name)
+        engine.docker("wait", copy.name)
+        copy.resume()
+        wait_until(elsewhere, "Rejeu repris", 120)
+    assert '"files"' not in engine.logs(copy.name)
+
+    assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
+    assert rows_back(arena) == 400
+
+
+def test_table_that_is_refused_keeps_its_copy_and_says_so(arena, batches):
+    """The next try uses it."""
+    sql(arena, "CREATE TABLE batches ()")
+    assert "reste en marche" in refused(arena, *TABLE, batches.moment)
+    sql(arena, "DROP TABLE batches")
+
+    assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
+    assert (rows_back(arena), aside.exists(arena)) == (400, False)
+
+
+def test_nothing_is_recreated_before_the_answer(arena, batches):
+    """Although a change of .env waits."""
+
+    def containers():
+        return {one["Id"] for one in engine.inspect("container", *removal.services(arena))}
+
+    before = containers()
+    change_env(arena.home, HAPROXY_IDLE_MINUTES="77")
+    try:
+        assert "Rien n'a été remplacé" in refused(
+            arena, "restore", "--to", batches.moment, stdin="\n"
+        )
+    finally:
+        change_env(arena.home, HAPROXY_IDLE_MINUTES=str(arena.settings.haproxy_idle_minutes))
+
+    assert containers() == before
+
+
+def test_restore_in_place_that_falls_short_gives_today_s_data_back(arena, batches):
+    """The cluster serves again, with its last commit."""
+    sql(arena, "CREATE TABLE today AS SELECT 7 AS n")
+    shown = repository.shown(datetime.fromisoformat(batches.moment), arena.settings)
+    with damaged(arena, batches.file, TRUNCATE):
+        said = refused(arena, "restore", "--to", batches.moment, stdin=f"revenir au {shown}\n")
+
+    assert batches.third in said
+    assert sql(arena, "SELECT n FROM today") == 7
+    assert (status.observe(arena).problems(), in_place.former(arena)) == ([], [])
+    sql(arena, "DROP TABLE today")
+
+
+@pytest.mark.essential
+def test_missing_files_are_seen_at_once(arena):
+    """With the backups that depend on them; the next backup does not build on these."""
+    full, later = take(arena, "full")["label"], take(arena, "incr")["label"]
+    with damaged(arena, f"{PLACE}/backup/main/{full}/bundle", "rm -r"):
+        said = refused(arena, "backup.check", code=1)
+        assert take(arena, "incr")["type"] == "full"
+
+    assert f"{full} est abîmée (bundle/" in said
+    assert f"{later} est abîmée (elle dépend de {full})" in said
+    pgbackrest.check(arena.topology)
+    assert not [*backups.damage(repository.observe(arena.topology))]
+
+
+def test_scheduled_verification_reads_every_backup(arena, batches):
+    """An old one and a segment, both of the right size; `status` and the measures say so."""
+    old = pgbackrest.state(arena.topology)["backups"][0]["label"]
+    spoil = "sh -c 'dd if=/dev/zero of=$0 bs=1 seek=200 count=32 conv=notrunc status=none'"
+
+    def unmeasured():
+        measures = shell(arena, f"cat {PLACE}/backup/main/measures.prom")
+        return "rien" if "citadelle_repository_damaged 0" in measures else None
+
+    with damaged(arena, batches.file, spoil):
+        assert batches.third in refused(arena, "backup.verify", code=1)
+    with damaged(arena, f"{PLACE}/backup/main/{old}/bundle/1", spoil):
+        shell(arena, f"""echo '{{"date": 1}}' > {PLACE}/backup/main/verified.json""")
+        told = lambda: " ".join(status.observe(arena).warnings())  # noqa: E731
+        wait_until(lambda: None if old in told() else "rien", "Vérification", 180, poll=3)
+        wait_until(unmeasured, "Mesure", 60)
+
+    backups.verify(arena, print)
+    assert not [*backups.damage(repository.observe(arena.topology))]

@@ -1,0 +1,76 @@
+"""`invoke backup.export`: a removable disk and the vault's files are enough."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from citadelle.backup import export
+from citadelle.backup.export_set import ExportSet
+from citadelle.base.progress import Steps
+from citadelle.clients import engine
+from citadelle.deploy import image_build, images
+from citadelle.operate import status
+from citadelle.recovery import aside, in_place
+from citadelle.recovery.copies import Request
+from tests.backup._repository import burn, refused, sql, take
+from tests.busy._operations import succeed
+
+UNKEPT = "ne sont gardées nulle part"
+
+
+@pytest.fixture(scope="module")
+def disk(arena, tmp_path_factory):
+    """An export that was interrupted once, with rows that only its WAL has."""
+    place, add = tmp_path_factory.mktemp("disque é"), ExportSet.add
+    arena.home.kept_images.unlink(missing_ok=True)
+    assert UNKEPT in succeed(arena, "doctor")
+    take(arena, "incr")
+    sql(arena, "CREATE TABLE exported AS SELECT generate_series(1, 1000) AS n")
+
+    def few(self, *arguments):
+        if len(self.files) == 5:
+            raise KeyboardInterrupt
+        add(self, *arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ExportSet, "add", few)
+        with pytest.raises(KeyboardInterrupt):
+            export.write(arena, place, Steps())
+    succeed(arena, "backup.export", "--to", str(place))
+    sql(arena, "DROP TABLE exported")
+    return place
+
+
+def test_doctor_knows_that_the_images_are_kept(arena, disk):
+    """And the interrupted export became the finished one."""
+    assert UNKEPT not in succeed(arena, "doctor")
+    assert len([*disk.iterdir()]) == 1
+
+
+def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
+    """A damaged file is named first."""
+    task = ("restore", "--aside", "--from", str(disk), "--to", "dernier", "--table", "exported")
+    file = next(disk.glob("*/depot/backup/main/*/bundle/1"))
+    whole = file.read_bytes()
+    file.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
+    assert "bundle/1 est abîmé" in refused(arena, *task)
+    file.write_bytes(whole)
+
+    succeed(arena, *task)
+
+    assert (sql(arena, "SELECT count(*) FROM exported"), aside.exists(arena)) == (1000, False)
+    assert "garde déjà des sauvegardes" in refused(arena, "backup.fetch", "--from", str(disk))
+
+
+def test_everything_burnt_and_no_image_is_built(arena, disk, monkeypatch):
+    """As years later, without Internet."""
+    burn(arena)
+    names = (images.name(arena.topology, stage) for stage in images.STAGES)
+    engine.docker("image", "rm", "--no-prune", *names)
+    monkeypatch.setattr(image_build, "_make", Mock(side_effect=AssertionError("built")))
+
+    in_place.run(arena, Request(export=disk), lambda _: None, Steps())
+
+    assert sql(arena, "SELECT count(*) FROM exported") == 1000
+    assert status.observe(arena).problems() == []
+    sql(arena, "DROP TABLE exported")

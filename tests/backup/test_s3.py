@@ -1,0 +1,95 @@
+"""A bucket with object lock gives the cluster back, whatever its credentials were used for."""
+
+import shutil
+import time
+
+import pytest
+
+from citadelle.base.progress import Steps
+from citadelle.clients import connect
+from citadelle.model.cluster import Cluster
+from citadelle.operate import backups, mirror, repository, status, vault
+from citadelle.prove.stress.ledger import WriteOutcome
+from citadelle.prove.stress.plan import LoadPlan
+from citadelle.prove.stress.run import running
+from citadelle.recovery import in_place
+from citadelle.recovery.copies import Request
+from tests.backup import _minio
+from tests.backup._repository import burn, copied, now, refused, take
+from tests.busy._operations import succeed
+from tests.operator import change_env
+
+BUCKET, PHRASE = "sauvegardes", "une phrase assez longue\n"
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory):
+    """With a bucket that can lock, and has no retention yet."""
+    with _minio.running(tmp_path_factory.mktemp("minio")) as server:
+        assert server.ask("PUT", BUCKET, "", "x-amz-bucket-object-lock-enabled: true")[0] == 200
+        yield server
+
+
+@pytest.fixture(scope="module")
+def cluster(arena, minio):
+    """The cluster with that bucket; then without."""
+    shutil.copy(minio.authority, arena.home.path / "s3.crt")
+    values = {"ADDRESS": minio.address, "PORT": str(minio.port), "NAME": _minio.NAME}
+    values |= {"CA": "s3.crt", "BUCKET": BUCKET, "KEY": _minio.USER, "SECRET": minio.secret}
+    change_env(arena.home, **{f"BACKUP_S3_{name}": value for name, value in values.items()})
+    succeed(arena, "up")
+    yield Cluster.load(arena.home)
+    change_env(arena.home, BACKUP_S3_ADDRESS="", BACKUP_S3_SECRET="")
+    succeed(arena, "up")
+
+
+def test_lock_is_read_back(cluster, minio):
+    """Only COMPLIANCE will do."""
+    copied(cluster, "s3")
+    assert "aucun verrou" in refused(cluster, "backup.check", code=1)
+
+    minio.lock(BUCKET, "GOVERNANCE")
+    copied(cluster, "s3")
+    assert "mode GOVERNANCE" in refused(cluster, "backup.check", code=1)
+
+    minio.lock(BUCKET, "COMPLIANCE")
+    assert round(copied(cluster, "s3")["days"]) == 60
+    assert not [*mirror.warnings(cluster.topology, repository.observe(cluster.topology))]
+
+
+def test_ransomware(cluster, minio, tmp_path):
+    """Every acknowledged write comes back, also from files first sent before there was a lock."""
+    with running(cluster, LoadPlan(threads=4, rate=100), erase=False) as load:
+        take(cluster, "incr")
+        load.wait(3)
+        load.ledger.flush()
+        entries = [e for e in load.ledger.entries() if e.outcome == WriteOutcome.ACKNOWLEDGED]
+    backups.flush(cluster)
+    copied(cluster, "s3")
+    succeed(cluster, "vault.export", "--to", str(tmp_path / "vault"), stdin=PHRASE)
+    time.sleep(1)  # versions are dated to the second
+    before = now(cluster)
+    time.sleep(1)
+
+    burn(cluster)
+    for number, (path, version) in enumerate(minio.versions(BUCKET)):
+        bypass = "x-amz-bypass-governance-retention: true"
+        minio.ask("DELETE", f"{path}?versionId={version}", "", bypass)
+        assert minio.ask("PUT", path, "payez")[0] == 200
+        assert number % 2 or minio.ask("DELETE", path)[0] == 204
+    for path in vault.contents(cluster.home).values():
+        path.unlink()
+
+    succeed(cluster, "vault.import", "--file", str(tmp_path / "vault"), stdin=PHRASE)
+    assert "--at MOMENT" in refused(cluster, "backup.fetch")
+    succeed(cluster, "backup.fetch", "--at", before)
+    in_place.run(cluster, Request(), lambda _: None, Steps())
+
+    with connect.connection(cluster, "rw") as connection:
+        query = "DELETE FROM citadelle_ledger WHERE run = %s RETURNING client, sequence"
+        rows = {*connection.execute(query, [load.run])}
+    assert entries
+    assert {(entry.client, entry.sequence) for entry in entries} <= rows
+    assert status.observe(cluster).problems() == []
+    backups.verify(cluster, print)
+    assert not [*backups.damage(repository.observe(cluster.topology))]

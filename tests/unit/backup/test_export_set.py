@@ -1,0 +1,54 @@
+"""An export on a disk that others may have held, of a repository that may be another's."""
+
+import io
+
+import pytest
+
+from citadelle.backup.export_set import MANIFEST, ExportSet
+from citadelle.base.errors import CitadelleError
+from citadelle.model.variables import Secret
+
+KEY, NAME = Secret("la-clé-du-dépôt"), "depot/backup/main/1/bundle/1"
+
+
+@pytest.fixture
+def work(tmp_path):
+    """One file, not sealed yet."""
+    found = ExportSet.resumed(tmp_path / "one")
+    found.add(NAME, 5.5, io.BytesIO(b"abc"), print)
+    return found
+
+
+def test_only_a_sealed_export_of_this_key_opens(work, tmp_path):
+    """By its folder or by the disk's."""
+    with pytest.raises(CitadelleError, match="aucun export terminé"):
+        ExportSet.opened(tmp_path, KEY)
+    work.seal(KEY, print)
+
+    for place in (tmp_path, work.folder):
+        assert [*ExportSet.opened(place, KEY).read(NAME)] == [b"abc"]
+    with pytest.raises(CitadelleError, match="autre BACKUP_KEY"):
+        ExportSet.opened(tmp_path, Secret("une autre"))
+    (work.folder / MANIFEST).write_text("")
+    with pytest.raises(CitadelleError, match="manifeste modifié"):
+        ExportSet.opened(tmp_path, KEY)
+
+
+def test_what_the_disk_spoilt_is_written_again(work):
+    """The export is not sealed meanwhile."""
+    assert ExportSet.resumed(work.folder).files == work.files
+    work.path(NAME).write_bytes(b"abd")
+    with pytest.raises(CitadelleError, match="abîmé"):
+        work.seal(KEY, print)
+
+    assert ExportSet.resumed(work.folder).files == {}
+
+
+@pytest.mark.parametrize(
+    "name", ["../x", "depot/backup/main/../../../../x", MANIFEST, "depot/backup/main/link/x"]
+)
+def test_no_name_leads_out(work, tmp_path, name):
+    """Nor does a link on the disk."""
+    (work.folder / "depot/backup/main/link").symlink_to(tmp_path)
+    with pytest.raises(CitadelleError, match="refusé"):
+        work.add(name, 0, io.BytesIO(b"abc"), print)

@@ -1,0 +1,68 @@
+"""When WAL is given up, when a replay ends, when a backup is no longer waited for."""
+
+import json
+import os
+import subprocess
+from contextlib import nullcontext
+from itertools import count
+from unittest.mock import Mock
+
+import pytest
+import restore_command
+import take
+import wal_index
+
+from citadelle.base.workspace import ROOT
+
+
+@pytest.mark.parametrize(
+    ("wanted", "size", "free", "bounded"),
+    [
+        (0, 100_000, 5_100, False),
+        (0, 100_000, 4_900, True),
+        (0, 4_000_000, 21_000, False),
+        (0, 20_000, 2_000, True),
+        (0, 4_000, 1_100, False),
+        (50_000, 100_000, 49_000, True),
+    ],
+)
+def test_queue_is_bounded_only_on_a_disk_in_danger(tmp_path, wanted, size, free, bounded):
+    """Sizes in MiB."""
+    for name, said in (("df", f"{size - free} {free}"), ("pgbackrest", '"$@"')):
+        (tmp_path / name).write_text(f"#!/bin/sh\necho {said}\n")
+        (tmp_path / name).chmod(0o755)
+    argv = [ROOT / "docker/backup/pgbackrest-push", str(wanted), "1024", "pg_wal/1"]
+    said = subprocess.check_output(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, text=True)
+
+    assert ("--archive-push-queue-max=1024MiB" in said) is bounded
+
+
+@pytest.mark.parametrize(
+    ("answers", "code", "mark"), [(True, 1, "failed"), (False, 126, "outage")], ids=["file", "all"]
+)
+def test_failure_is_never_the_end_of_the_wal(tmp_path, monkeypatch, answers, code, mark):
+    """Only a segment past the plan's last one is."""
+    monkeypatch.setattr(restore_command, "time", Mock(monotonic=count(1, 5).__next__))
+    monkeypatch.setattr(restore_command, "PGBACKREST", ["false"])
+    monkeypatch.setattr(restore_command, "_answers", lambda: answers)
+    (tmp_path / "plan.json").write_text(json.dumps({"consistent": 1, "last": 5}))
+
+    assert restore_command.main(tmp_path, wal_index.name(2, 5), tmp_path / "x") == code
+    assert {path.name for path in tmp_path.iterdir()} == {"plan.json", mark}
+
+
+@pytest.mark.parametrize(
+    ("step", "seconds", "failover", "reason"),
+    [
+        ("execute backup start: backup begins after", 900, False, None),
+        ("execute backup start: backup begins after", 1, True, "le primaire a changé"),
+        ("wait for replay on the standby", 61, False, "ne rejoue pas"),
+        ("check archive for segment(s) A:B", 121, False, "n'arrive pas au dépôt"),
+        ("replay on the standby reached", 121, False, "rien n'avance"),
+        ("repo1: remove expired backup", 900, True, None),
+    ],
+)
+def test_backup_that_does_not_advance(step, seconds, failover, reason):
+    """Steps as pgBackRest logs them."""
+    with pytest.raises(OSError, match=reason) if reason else nullcontext():
+        take.refuse_stalled(step, seconds, failover=failover)

@@ -31,6 +31,8 @@ UNUSED = {
     "UID_AGENT",  # these two the same as the repository
     "UID_JOBS",
     "UID_MIRROR",  # only where .env names a second repository
+    "UID_S3",
+    "BACKUP_S3_PORT",
     "UID_METRICS",  # no tmpfs: the image gives these three the account
     "UID_DISK",
     "UID_WATCH",
@@ -50,7 +52,11 @@ REPOSITORY = (
 SAVED = {
     **{f"{node}-agent": [f"data-{node}:/var/lib/citadelle:ro"] for node in PG},
     "backup1": [REPOSITORY[0], f"{REPOSITORY[1]}:ro"],
-    "backup1-jobs": [*REPOSITORY, "drill-backup1:/var/lib/pgbackrest/drill:ro"],
+    "backup1-jobs": [
+        *REPOSITORY,
+        "drill-backup1:/var/lib/pgbackrest/drill:ro",
+        "copies-backup1:/var/lib/copies:ro",
+    ],
     "backup1-drill": [*(f"{v}:ro" for v in REPOSITORY), "drill-backup1:/var/lib/pgbackrest/drill"],
     # Their disks are measured, by an account that reads nothing there.
     **{f"{node}-metrics": [f"data-{node}:/var/lib/citadelle:ro"] for node in PG},

@@ -54,7 +54,8 @@ def test_testing_s_packages_are_never_older_than_they_were() -> None:
 
     assert "check-valid-until=no" in recipe
     assert packages
-    assert packages == re.findall(r"([\w-]+) \(>= \${\w+_MINIMUM}\)", recipe)
+    # pgBackRest's own package says which version of that library it needs.
+    assert {*packages} - {"libxml2-16"} == {*re.findall(r"([\w-]+) \(>= \${\w+_MINIMUM}\)", recipe)}
 
 
 def test_pooler_tracks_what_postgresql_announces() -> None:

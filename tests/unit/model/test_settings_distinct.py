@@ -88,9 +88,13 @@ def test_poor_secret_is_refused(value: str, reason: str) -> None:
 def test_every_secret_is_of_the_secret_kind() -> None:
     """A password in a plain field would show itself."""
     lent = [name for name, field in FIELDS.items() if field.metadata["kind"] == "password"]
-    endings = ("_PASSWORD", "_KEY", "_TOKEN")
+    endings = ("_PASSWORD", "_KEY", "_TOKEN", "_SECRET")
 
-    assert {name for name in FIELDS if name.endswith(endings)} == {*SECRETS, *lent}
+    # An access key names an account, as a user does.
+    assert {name for name in FIELDS if name.endswith(endings)} - {"BACKUP_S3_KEY"} == {
+        *SECRETS,
+        *lent,
+    }
 
 
 @pytest.mark.parametrize("show", [repr, str, "{}".format])

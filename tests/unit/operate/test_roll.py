@@ -93,6 +93,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(
         lifecycle, "share_configuration", lambda _: found.events.append("configuration")
     )
+    monkeypatch.setattr(roll.collations, "on_primary", lambda _: lambda *_: "")
     monkeypatch.setattr(reload, "pg_hba", lambda *_: [])
     monkeypatch.setattr(images, "tag", lambda *_, **__: "etiquette")
     return found

@@ -30,7 +30,7 @@ SHORT: Markers = {
     **dict.fromkeys(("clients", "watch", "security", "chaos"), ESSENTIAL),
 }
 LEVELS: Mapping[str, Markers] = {
-    CI: {**SHORT, "busy": None, "airgap": ESSENTIAL},
+    CI: {**SHORT, "busy": None, "backup": ESSENTIAL, "airgap": ESSENTIAL},
     # These two sessions are the two halves of one folder.
     COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
 }

@@ -31,7 +31,7 @@ WHOLE = tuple(REPOSITORY / part / "main" / f"{part}.info" for part in ("archive"
 # rclone.conf names it (docs/sauvegardes.md).
 TARGET = "copie:"
 RCLONE = ["rclone", f"--config={CONFIGURATION}", "--cache-dir=/tmp", "--log-level=ERROR"]
-LISTS = "--include=/*/main/*.info*"
+LISTS, DATED = "--include=/*/main/*.info*", "--format=tp"
 # On SFTP, beside a repository's folder: uploads under way; what each pass deleted or replaced.
 INCOMING, DELETED = ".en-cours", ".supprimes"
 CONTENTS = ("--filter=- *.tmp", "--filter=+ /{archive,backup}/main/*/**", "--filter=- **")
@@ -68,14 +68,14 @@ def folders(place: str) -> list[str]:
 
 
 def listing(place: str, *filters: str) -> set[str]:
-    """Return each file as « date;size;name »."""
-    options = ("--recursive", "--files-only", "--skip-links", "--format=tsp")
+    """Return each file as « size;name »: but for the lists, a file never changes."""
+    options = ("--recursive", "--files-only", "--skip-links", "--format=sp")
     return {*carry("lsf", *options, *filters, place).splitlines()}
 
 
 def names(rows: set[str]) -> set[str]:
     """Return the names in a listing."""
-    return {row.split(";", 2)[-1] for row in rows}
+    return {row.split(";", 1)[-1] for row in rows}
 
 
 def carry_only(files: set[str], *words: str) -> None:
@@ -101,6 +101,7 @@ class Pass:
         aside = f"{deleted}/{stamp(time.time())}"
         ours, theirs = (listing(place, *self.contents) for place in (str(REPOSITORY), self.target))
         lists = listing(self.lists, LISTS) - listing(self.target, LISTS)
+        lists |= listing(self.lists, LISTS, DATED) - listing(self.target, LISTS, DATED)
         for source, rows in ((str(REPOSITORY), ours - theirs), (self.lists, lists)):
             carry_only(names(rows), "copy", "--skip-links", source, incoming)
             carry_only(names(rows), "move", f"--backup-dir={aside}", incoming, self.target)
@@ -117,17 +118,20 @@ class Pass:
         # A listing gives the size and the date of the upload, without a request for each object.
         quick = ("--skip-links", "--size-only", *self.contents, str(REPOSITORY), self.target)
         carry("copy", *quick)
-        carry("copy", "--ignore-times", self.lists, self.target)
+        carry("copy", self.lists, self.target)
         carry("sync", *quick)
-        key = f"{self.target.removeprefix(TARGET)}/backup/main/backup.info"
-        mode, days = object_lock.lock(object_lock.headers(key))
+        # A name a day: servers bound the versions of one object.
+        probe = f"{self.target}/verrou/{stamp(time.time())[:8]}"
+        carry("copyto", "--ignore-times", str(MADE), probe)
+        mode, days = object_lock.lock(object_lock.headers(probe.removeprefix(TARGET)))
         if days:
             # A retention only holds for what is sent after it was set.
             stronger = mode != before.get("lock", mode) or days > before.get("days", days) + 0.5
             age = 0 if stronger else RENEWED * days * DAY
-            aged = (f"--min-age={age:.0f}s", "--use-server-modtime", *self.contents)
-            old = names(listing(self.target, *aged))
-            carry_only(old, "copy", "--ignore-times", str(REPOSITORY), self.target)
+            aged = (f"--min-age={age:.0f}s", "--use-server-modtime")
+            for source, filters in ((str(REPOSITORY), self.contents), (self.lists, (LISTS,))):
+                old = names(listing(self.target, *aged, *filters))
+                carry_only(old, "copy", "--ignore-times", source, self.target)
         return {"lock": mode, "days": days}
 
 

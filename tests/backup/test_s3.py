@@ -41,6 +41,7 @@ def cluster(arena, minio):
     yield Cluster.load(arena.home)
     change_env(arena.home, BACKUP_S3_ADDRESS="", BACKUP_S3_SECRET="")
     succeed(arena, "up")
+    (arena.home.path / "s3.crt").unlink()
 
 
 def test_lock_is_read_back(cluster, minio):
@@ -77,6 +78,10 @@ def test_ransomware(cluster, minio, tmp_path):
         minio.ask("DELETE", f"{path}?versionId={version}", "", bypass)
         assert minio.ask("PUT", path, "payez")[0] == 200
         assert number % 2 or minio.ask("DELETE", path)[0] == 204
+        if path.endswith("/backup.info"):
+            listed = path
+    # More versions than one page of a listing holds; curl repeats the request.
+    assert minio.ask("PUT", f"{listed}?n=[1-1100]", "payez")[0] == 200
     for path in vault.contents(cluster.home).values():
         path.unlink()
 

@@ -85,7 +85,7 @@ def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> 
 
 
 @task(name="export", help={"to": "Dossier, sur le disque amovible."})
-def backup_export(_c: Context, to: str) -> None:
+def backup_export(_c: Context, to: str = "") -> None:
     """Écrire les sauvegardes, chiffrées, et les images sur un disque amovible."""
     with operator(export.RESUME), alone("backup.export"):
         if not to.strip():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, available_timezones
 
@@ -35,7 +36,7 @@ def parse(text: str, now: datetime) -> datetime:
     Raises:
         ValueError: in French, also for a local time that a change of clocks skips or repeats.
     """
-    words = re.sub("[’‘ʼ`´]", "'", " ".join(text.split()).lower())
+    words = re.sub("[’‘ʼ`´]", "'", " ".join(unicodedata.normalize("NFC", text).split()).lower())
     try:
         if words.startswith("il y a "):
             return now.astimezone(UTC) - _elapsed(words.removeprefix("il y a "))

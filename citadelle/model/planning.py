@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from dataclasses import dataclass
 from datetime import time
 from zoneinfo import ZoneInfo
@@ -53,7 +54,7 @@ def drill(text: str) -> Appointment | None:
 
 
 def _appointment(text: str) -> Appointment:
-    found = APPOINTMENT.fullmatch(text)
+    found = APPOINTMENT.fullmatch(unicodedata.normalize("NFC", text))
     if found is None:
         raise ValueError(f"« {text} » : attendu « complète le dimanche à 2 h », ou « chaque jour »")
     day = DAYS.index(found["day"]) if found["day"] else None

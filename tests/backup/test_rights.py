@@ -13,7 +13,7 @@ CANARY = "dossier-tres-secret-du-canari"
 PGBACKREST = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf")
 STANZA = "--stanza=main"
 # By the pod's own way in: what it may do to the archives, it tries on the backups.
-SPOIL = (*PGBACKREST, STANZA, "repo-put")
+SPOIL = (*PGBACKREST, STANZA, "repo-rm")
 
 
 def test_stolen_repository_shows_nothing(arena: Cluster) -> None:
@@ -39,15 +39,16 @@ def test_stolen_pod_erases_no_backup(arena: Cluster) -> None:
     pod = arena.topology.container(arena.pg[0])
 
     with pytest.raises(CitadelleError, match="Read-only file system"):
-        engine.execute(pod, *SPOIL, "backup/main/backup.info", stdin=b"rien")
+        engine.execute(pod, *SPOIL, "backup/main/backup.info")
 
     assert pgbackrest.state(arena.topology)["backups"]
 
 
 def test_stolen_pod_silences_no_state(arena: Cluster) -> None:
     """What it may send there, lists of timelines among it, is not believed."""
-    pod, rubbish = arena.topology.container(arena.pg[0]), "archive/main/17-1/000000FF.history"
-    engine.execute(pod, *SPOIL, rubbish, stdin=b"rien")
+    receiver = arena.topology.container(arena.topology.backup[0])
+    rubbish = "archive/main/17-1/000000FF.history"
+    engine.execute(receiver, "tee", f"/var/lib/pgbackrest/{rubbish}", stdin=b"rien")
     try:
         assert pgbackrest.state(arena.topology)["backups"]
     finally:

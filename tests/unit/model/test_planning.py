@@ -37,3 +37,8 @@ def test_other_span_is_refused(text: str) -> None:
     """With an example."""
     with pytest.raises(ValueError, match="attendu"):
         planning.span(text)
+
+
+def test_decomposed_accent_is_the_same_letter():
+    """As some editors save it."""
+    assert planning.drill("le samedi a\u0300 5 h") == planning.drill("le samedi à 5 h")

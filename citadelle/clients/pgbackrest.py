@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
 
@@ -33,7 +34,22 @@ def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
 
 def check(topology: Topology) -> None:
     """Look for the files of every backup; `state` then says which are damaged."""
+    require_current(topology)
     engine.execute(jobs(topology), *KEEPER, "check", seconds=READ_SECONDS)
+
+
+def outdated(topology: Topology) -> bool:
+    """Tell whether the repository still runs the image of a release without jobs.py."""
+    return not engine.execute(jobs(topology), "sh", "-c", f"ls {program('jobs')[1]} || true")
+
+
+def require_current(topology: Topology) -> None:
+    """Raise CitadelleError when its image cannot check the backups."""
+    if outdated(topology):
+        raise CitadelleError(
+            "Le dépôt a encore l'image d'une version qui ne contrôle pas ses fichiers : « invoke "
+            "certs up » la remplace."
+        )
 
 
 def program(name: str) -> tuple[str, str]:

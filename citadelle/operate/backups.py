@@ -144,11 +144,15 @@ def take(
     Raises:
         CitadelleError: with pgBackRest's own reason.
     """
+    if pgbackrest.outdated(cluster.topology):  # the backup that one takes before an upgrade
+        pgbackrest.order(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
+        return {}
     return _job(cluster, "Sauvegarde", tell, kind, *(["attach"] if attach else []))
 
 
 def verify(cluster: Cluster, tell: Callable[[str], None]) -> None:
     """Have every backup and segment read; the repository's state then says what is damaged."""
+    pgbackrest.require_current(cluster.topology)
     _job(cluster, "Vérification", tell, "verify", "attach")
 
 

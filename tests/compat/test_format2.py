@@ -37,6 +37,7 @@ def before(old, new):
     found = SimpleNamespace(
         rows=sql(home, READ), extra=extra, moment=now(home), secrets=secrets(home), files=kept(home)
     )
+    new.invoke("backup")
     found.said = new.invoke("certs", "up")
     return found
 
@@ -59,6 +60,12 @@ def test_rows_are_there(new, before, service):
 def test_old_backup_restores(new, before):
     """To a moment before the upgrade."""
     assert restore_table(new, before.moment) == before.rows
+
+
+def test_old_backups_are_built_on_and_verified(new, before):
+    """By a later pgBackRest, with block incremental backups."""
+    assert "Rien n'est abîmé" in new.invoke("backup", "backup.verify")
+    assert restore_table(new, now(new.home)) == before.rows
 
 
 def test_old_vault_opens(new, before, tmp_path):

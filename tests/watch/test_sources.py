@@ -30,6 +30,8 @@ MEASURES = (
     "citadelle_backup_last_timestamp_seconds",
     "citadelle_backup_overdue_seconds",
     "citadelle_repository_created_timestamp_seconds",
+    "citadelle_archive_lsn_bytes",
+    "citadelle_repository_damaged",
     "node_textfile_mtime_seconds",
     "citadelle_certificate_end_timestamp_seconds",
 )

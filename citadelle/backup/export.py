@@ -25,7 +25,7 @@ from citadelle.clients.confined import labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import image_build, images, kept_images, render, shipping
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, containers
+from citadelle.operate import backups, containers, repository
 
 # Which export a repository was filled from.
 ORIGIN = f"{PLACE}/backup/export"
@@ -55,6 +55,9 @@ def write(cluster: Cluster, place: Path, steps: Steps) -> Path:
     found = source.survey(fallback=False)
     if refusal := found.get("refusal"):
         raise CitadelleError(f"Rien n'est exporté : {refusal}. Voir « invoke backup.check ».")
+    known = repository.read(found)
+    for problem in (*backups.damage(known), *backups.holes(known, cluster.settings)):
+        console.print(f"[yellow]⚠[/] {plain(problem)}")
     place.mkdir(exist_ok=True)
     # Another repository has other keys: its files do not complete this one's.
     work = ExportSet.resumed(place / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")

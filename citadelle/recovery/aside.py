@@ -54,6 +54,9 @@ def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
     elif exists(cluster):
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
     else:
+        if request.export:
+            console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
+            export.load(copy.source, request.export, steps)
         try:
             _start(copy, request, steps)
         except (CitadelleError, OSError):
@@ -70,9 +73,7 @@ def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
 
 def _start(copy: Copy, request: Request, steps: Steps) -> None:
     cluster = copy.cluster
-    if request.export:
-        export.load(copy.source, request.export, steps)
-    else:
+    if not request.export:
         copy.source.prepare(steps)
     with steps.step("Ce moment est-il au dépôt ?"):
         if not request.export:

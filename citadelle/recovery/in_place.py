@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from citadelle.backup import export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import etcd
+from citadelle.clients import engine, etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
@@ -19,6 +19,7 @@ from citadelle.operate import (
     accounts,
     backups,
     collations,
+    containers,
     journal,
     lifecycle,
     preflight,
@@ -85,7 +86,7 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
     record = restoring.read(cluster)
     if record == (SETTLED, request.identity):
         lifecycle.prepare(cluster, steps)
-        _serve(copy, steps)
+        _serve(copy, steps, resumed=True)
         return
     if record.stage in (SETTLED, CANCELLING):
         restoring.refuse(cluster)
@@ -97,7 +98,8 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
 def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
     cluster = copy.cluster
     if copy.request() == request.identity == restoring.read(cluster).request:
-        if not copy.running():
+        if not _connected(copy):
+            copy.stop()
             lifecycle.prepare(cluster, steps)
         copy.resume()
     else:
@@ -112,6 +114,15 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
         except CitadelleError as other:
             after = f"Les données d'avant ne sont pas revenues en service : {other}"
         raise CitadelleError(f"{error}\n{after}") from None
+
+
+def _connected(copy: Copy) -> bool:
+    """Tell whether it runs in its pod's network, and not in one that was replaced since."""
+    holder = containers.inspected(copy.cluster).get(f"{copy.pod}-net")
+    own = engine.inspect("container", copy.name)[0]["State"]
+    if not (holder and holder["State"]["Running"] and own["Running"]):
+        return False
+    return bool(holder["State"]["StartedAt"] < own["StartedAt"])
 
 
 def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
@@ -139,10 +150,14 @@ def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
 
 def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
     cluster = copy.cluster
+    archiving = target.archive_all(cluster, None)
     lifecycle.prepare(cluster, steps)
     with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
-        if request.to is None:
-            target.archive_all(cluster, None)
+        if archiving and not target.archive_all(cluster, None):
+            raise CitadelleError(
+                "Le WAL n'arrive plus au dépôt ; aucune donnée n'a été remplacée. « invoke up », "
+                "puis la même commande."
+            )
         lifecycle.stop_postgres(cluster)
         if request.to is None:  # with what was written since the question
             try:
@@ -168,18 +183,27 @@ def _settle(copy: Copy, request: Request, steps: Steps) -> None:
         restoring.write(cluster, SETTLED, request.identity)
 
 
-def _serve(copy: Copy, steps: Steps) -> None:
+def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
     cluster = copy.cluster
     with steps.step(f"{copy.pod} : primaire"):
         copy.remove()
-        # From now on it may be written to: another restoration would have to keep that too.
-        _end(cluster)
         try:
             lifecycle.start_primary(cluster, copy.pod)
-        except CitadelleError:
-            restoring.write(cluster, "")  # another moment may be asked for
-            raise
+        except CitadelleError as error:
+            lifecycle.stop_postgres(cluster)
+            if resumed:  # it may have served meanwhile: both data are kept
+                _end(cluster)
+                restoring.write(cluster, "")
+                raise
+            restoring.write(cluster, RESTORING, restoring.read(cluster).request)
+            advice = "Demandez un autre moment, ou « invoke restore.cancel »."
+            raise CitadelleError(f"{error}\n{advice}") from None
+        # From now on it may be written to: another restoration would have to keep that too.
+        _end(cluster)
         restoring.write(cluster, "")
+    console.print(
+        "Le primaire sert. Interrompue désormais, elle se termine par « invoke up backup »."
+    )
     try:
         collations.ensure(collations.on_primary(cluster), steps)
     except CitadelleError:
@@ -202,7 +226,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     """
     copy = copy_of(cluster)
     if restoring.read(cluster).stage not in (RESTORING, CANCELLING) or Patroni(cluster).leader():
-        raise CitadelleError("Aucune restauration inachevée : rien n'a été touché.")
+        raise CitadelleError("Aucune restauration à annuler ; « invoke up » démarre le cluster.")
     with steps.step("Données d'avant la restauration remises en place"):
         restoring.write(cluster, CANCELLING)
         copy.remove()

@@ -26,14 +26,14 @@ SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHER
 SLACK = timedelta(seconds=2)
 
 
-def archive_all(cluster: Cluster, to: datetime | None) -> None:
-    """Have the primary, if there is one, send what the repository lacks.
+def archive_all(cluster: Cluster, to: datetime | None) -> bool:
+    """Have the primary, if there is one, send what the repository lacks; tell whether it did.
 
     Raises:
         CitadelleError: when it cannot, and the moment is in what still waits.
     """
     if not (leader := Patroni(cluster).leader()):
-        return
+        return False
     try:
         backups.flush_whole(cluster)
     except CitadelleError as error:
@@ -42,6 +42,8 @@ def archive_all(cluster: Cluster, to: datetime | None) -> None:
         if to and lacking and to > lacking:
             raise CitadelleError(f"Le dépôt n'a pas tout{since}.\n{error}") from None
         console.print(f"[yellow]⚠[/] Le dépôt n'a pas tout ce que {leader} a écrit{since}.")
+        return False
+    return True
 
 
 def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:

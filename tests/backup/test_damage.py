@@ -4,13 +4,16 @@ import re
 import subprocess
 from datetime import datetime
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, pgbackrest
-from citadelle.operate import backups, removal, repository, status
+from citadelle.operate import backups, lifecycle, removal, repository, status
 from citadelle.recovery import aside, in_place
+from citadelle.recovery.copies import Copy, Request
 from tests.backup._repository import PLACE, damaged, now, refused, segment_file, shell, sql, take
 from tests.busy._operations import succeed
 from tests.operator import argv, change_env, environment
@@ -162,3 +165,21 @@ def test_scheduled_verification_reads_every_backup(arena, batches):
 
     backups.verify(arena, print)
     assert not [*backups.damage(repository.observe(arena.topology))]
+
+
+def test_primary_that_does_not_start_leaves_a_way_back(arena, monkeypatch):
+    """`restore.cancel` serves today's data again."""
+    moment = datetime.fromisoformat(now(arena))
+    sql(arena, "CREATE TABLE today AS SELECT 7 AS n")
+    with monkeypatch.context() as patch:
+        patch.setattr(Copy, "wait", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            in_place.run(arena, Request(moment), print, Steps())
+    monkeypatch.setattr(lifecycle, "start_primary", Mock(side_effect=CitadelleError("non")))
+    with pytest.raises(CitadelleError, match=r"restore\.cancel"):
+        in_place.run(arena, Request(moment), pytest.fail, Steps())
+
+    succeed(arena, "restore.cancel")
+
+    assert (sql(arena, "SELECT n FROM today"), status.observe(arena).problems()) == (7, [])
+    sql(arena, "DROP TABLE today")

@@ -10,6 +10,7 @@ from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.model.cluster import Cluster
 from citadelle.operate import lifecycle
 from citadelle.prove import sandbox
+from citadelle.prove.mixed import verdict
 
 
 @contextmanager
@@ -21,7 +22,12 @@ def raised(
     The one under test will do when it was made to be broken: `nox -s verify` has such a one.
     """
     if not (places or variables) and os.environ.get(DISPOSABLE_VARIABLE):
-        yield Cluster.load(home())
+        shared = Cluster.load(home())
+        # After the last stage's fault, a node may look well, then restart to be rewound.
+        lifecycle.wait_settled(shared)
+        assert verdict.replication(shared) == []
+        lifecycle.wait_healthy(shared)
+        yield shared
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:

@@ -3,14 +3,29 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from citadelle.base.progress import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle
+from citadelle.operate import lifecycle, status
 from citadelle.prove import sandbox
-from citadelle.prove.mixed import verdict
+
+
+def _wait_steady(cluster):
+    """Wait for three healthy rounds of Patroni: after a fault, etcd may hold an older state."""
+    since = time.monotonic()
+
+    def unsteady():
+        nonlocal since
+        if problems := status.health(cluster).problems():
+            since = time.monotonic()
+        lasted = time.monotonic() - since > 3 * cluster.settings.patroni_loop_wait
+        return None if lasted else str(problems)
+
+    wait_until(unsteady, "Cluster stable", lifecycle.REPLICAS_SECONDS)
 
 
 @contextmanager
@@ -23,10 +38,7 @@ def raised(
     """
     if not (places or variables) and os.environ.get(DISPOSABLE_VARIABLE):
         shared = Cluster.load(home())
-        # After the last stage's fault, a node may look well, then restart to be rewound.
-        lifecycle.wait_settled(shared)
-        assert verdict.replication(shared) == []
-        lifecycle.wait_healthy(shared)
+        _wait_steady(shared)
         yield shared
         return
     cluster = sandbox.prepare(purpose, places, **variables)

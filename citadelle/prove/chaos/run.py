@@ -214,7 +214,9 @@ def _recover(fault: Fault, tools: Instruments, incidents: list[str]) -> float | 
     """Return the seconds to full health; None, with the reason, when the deadline passes."""
     start = time.monotonic()
     try:
-        _await_health(tools, fault.deadline_seconds, "Voir « invoke status ».")
+        # Twice: a look that began just after the fault may have read etcd's state of before it.
+        for _ in range(2):
+            _await_health(tools, fault.deadline_seconds, "Voir « invoke status ».")
     except CitadelleError as error:
         incidents.append(str(error))
         return None

@@ -24,6 +24,7 @@ STEPS = [
     "panne",
     "remise",
     "sain ?",
+    "sain ?",
     "fin charges",
     "fin veilleur",
 ]

@@ -30,7 +30,10 @@ from citadelle.operate import backups, containers, repository
 # Which export a repository was filled from.
 ORIGIN = f"{PLACE}/backup/export"
 # ... unless it has received WAL since.
-UNCHANGED = f"cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit || true"
+UNCHANGED = f"""
+[ -e {ORIGIN} ] || exit 0
+cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit
+"""
 RESUME = "la même commande reprend où elle en était"
 
 

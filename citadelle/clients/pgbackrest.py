@@ -40,6 +40,7 @@ def check(topology: Topology) -> None:
 
 def outdated(topology: Topology) -> bool:
     """Tell whether the repository still runs the image of a release without jobs.py."""
+    # An absent file is the answer; an absent container still raises.
     return not engine.execute(jobs(topology), "sh", "-c", f"ls {program('jobs')[1]} || true")
 
 

@@ -187,6 +187,7 @@ def flush(cluster: Cluster) -> str:
 
 def dropped(topology: Topology, segment: str) -> Iterator[str]:
     """Yield, in French, that the repository lacks a segment which PostgreSQL takes for archived."""
+    # Its folder may not exist: nothing printed means that the segment is absent.
     script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
     if not engine.execute(
         pgbackrest.jobs(topology), "sh", "-c", script, "sh", segment[:16], segment

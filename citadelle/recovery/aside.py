@@ -99,6 +99,7 @@ def deliver(cluster: Cluster, steps: Steps) -> None:
 
 
 def _delivered(copy: Copy) -> bool:
+    # Neither file exists while it is being restored.
     return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {SEEN} -mmin +60 || true"))
 
 

@@ -85,12 +85,12 @@ def follow(kind: str, *, attach: bool) -> None:
     """Print the progress of a job until it ends."""
     while not start(kind) and not (attach and status(kind).get("kind") == kind):
         print(json.dumps({"phase": "queued"}), flush=True)
-        time.sleep(1)
+        time.sleep(1)  # until the other job releases the lock
     shown = None
     while running(kind) and "error" not in (found := status(kind)):
         if found != shown:
             print(json.dumps(shown := found), flush=True)
-        time.sleep(LOOK_SECONDS)
+        time.sleep(LOOK_SECONDS)  # until the job writes its next status
     print(json.dumps({"error": "son processus a été tué"} | status(kind)), flush=True)
 
 

@@ -36,6 +36,7 @@ def lint(session: nox.Session) -> None:
     scripts += ["docker/backup/pgbackrest-push"]
     scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay")]
     scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
+    scripts += ["docker/monitor/fetch-wal", "docker/monitor/delta-restore"]
     scripts += sorted(str(path) for path in Path("scripts").glob("*.sh"))
     session.run("shellcheck", *scripts, external=True)
 

@@ -13,6 +13,7 @@ from citadelle.commands import (
     logs,
     machines,
     proofs,
+    repairs,
     restore,
     rolling,
     rotate,
@@ -29,15 +30,16 @@ namespace = Collection(
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
     *(proofs.bench, proofs.stress, proofs.audit),
-    *(wan.wan, machines.flows, cluster.fencer),
+    *(wan.wan, machines.flows, cluster.fencer, repairs.failover),
 )
 
 GROUPS = {
     "certs": (certificates.certs, certificates.certs_list, certificates.certs_check),
     "machines": (machines.machines_check, machines.machines_prepare),
-    "node": (cluster.node_remove,),
+    "node": (cluster.node_remove, repairs.node_rebuild),
+    "etcd": (repairs.etcd_repair,),
     "prove": (proofs.prove_wire, proofs.prove_wan),
-    "chaos": (chaos.chaos_list, chaos.chaos_run, chaos.chaos_restore),
+    "chaos": (chaos.chaos_list, chaos.chaos_run, chaos.chaos_soak, chaos.chaos_restore),
     "dr": (dr.promote, dr.failback),
     "drill": (
         *(dr.drill_remote, dr.drill_node, dr.drill_link, dr.drill_site),

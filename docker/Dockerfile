@@ -129,24 +129,28 @@ RUN python3 -m venv /opt/patroni \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
 # Its way to etcd is kept beside ours, which looks at what comes that way.
-COPY patroni/etcd3.py /tmp/etcd3.py
-RUN cd /opt/patroni/lib/python3.*/site-packages/patroni/dcs \
- && mv etcd3.py etcd3_patroni.py && install -m 0644 /tmp/etcd3.py etcd3.py
+# Likewise its API, to which ours adds metrics.
+COPY patroni/etcd3.py patroni/api.py /tmp/
+RUN cd /opt/patroni/lib/python3.*/site-packages/patroni \
+ && mv dcs/etcd3.py dcs/etcd3_patroni.py && install -m 0644 /tmp/etcd3.py dcs/etcd3.py \
+ && mv api.py api_patroni.py && install -m 0644 /tmp/api.py api.py
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.
 FROM forky AS announce
 ARG PG_MAJOR
-COPY announce/announce.c /tmp/
-RUN apt-get update && apt-get install -y gcc libc6-dev && cd /tmp \
+RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev && cd /tmp \
  && for major in 17 ${PG_MAJOR}; do \
-      place=/tmp/lib/${major}/lib && mkdir -p $place \
-      && apt-get -o APT::Sandbox::User=root -t forky download postgresql-server-dev-${major} \
-      && dpkg-deb -x postgresql-server-dev-${major}_*.deb / \
-      && gcc -O2 -Wall -Werror -fPIC -shared -I/usr/include/postgresql/${major}/server -o $place/announce.so announce.c \
-      || exit; \
+      apt-get -o APT::Sandbox::User=root -t forky download postgresql-server-dev-${major} \
+      && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
+COPY announce/*.c /tmp/
+RUN for major in 17 ${PG_MAJOR}; do \
+      place=/tmp/lib/${major}/lib && mkdir -p $place \
+      && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \
+           -o $place/announce.so /tmp/*.c || exit; \
+    done
 
 # PostgreSQL's packages: installed while Patroni's wheels are built.
 FROM forky AS postgresql
@@ -198,6 +202,7 @@ RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
     done
 COPY succession/*.py /usr/local/lib/citadelle/succession/
 COPY succession/start /usr/local/bin/start
+COPY monitor /usr/local/lib/citadelle/monitor
 COPY backup /usr/local/lib/citadelle/backup
 RUN /usr/bin/python3 -m compileall -q /usr/local/lib/citadelle/backup
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin

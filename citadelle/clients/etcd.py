@@ -17,13 +17,21 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
 from citadelle.model.topology import Topology
 
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
 # What Patroni remembers of a primary; the shared configuration is no part of it.
-FORGOTTEN = ("failover", "history", "leader", "members/", "status", "succession/", "sync")
+FORGOTTEN = (
+    "failover",
+    "history",
+    "leader",
+    "members/",
+    "status",
+    "succession/",
+    "sync",
+    "quarantine/",
+)
 
 
 @dataclass(frozen=True)
@@ -34,6 +42,19 @@ class Member:
     healthy: bool
     leader: bool
     learner: bool = False
+    # etcd's own word, NOSPACE or CORRUPT: the member answers, and nothing is written.
+    alarm: str = ""
+
+    @property
+    def problem(self) -> str:
+        """Why it is not healthy, in French."""
+        if self.alarm == "NOSPACE":
+            return (
+                "etcd est plein (NOSPACE), aucune bascule n'est possible : « invoke etcd.repair »"
+            )
+        if self.alarm:
+            return f"etcd refuse d'écrire ({self.alarm}) : « invoke etcd.repair --reset »"
+        return f"{self.name} ne répond pas"
 
 
 class Etcd:
@@ -48,14 +69,17 @@ class Etcd:
     def member(self, node: str) -> Member:
         """Return the health and the role of one member."""
         try:
-            healthy = self._get(node, "/health").json().get("health") == "true"
+            said = self._get(node, "/health").json()
             metrics = self._get(node, "/metrics").text
         except (httpx.HTTPError, ValueError):
             return Member(node, healthy=False, leader=False)
         leader, learner = (
             f"\netcd_server_is_{role} 1\n" in metrics for role in ("leader", "learner")
         )
-        return Member(node, healthy, healthy and leader, learner)
+        healthy = said.get("health") == "true"
+        alarm = str(said.get("reason", "")).partition("ALARM ")[2]
+        alarm = alarm if alarm in ("NOSPACE", "CORRUPT") else ""
+        return Member(node, healthy, leader and (healthy or bool(alarm)), learner, alarm)
 
     def counter(self, node: str, name: str) -> int | None:
         """Return one of a member's own counters, by its Prometheus name; None when it is silent."""
@@ -125,6 +149,13 @@ def as_root(cluster: Cluster) -> Etcd:
     return client
 
 
+def alarms(cluster: Cluster) -> list[str]:
+    """Return why etcd writes nothing, in French, as the first member to answer says."""
+    members = map(Etcd(cluster).member, cluster.etcd)
+    first = next((m for m in members if m.healthy or m.alarm), None)
+    return [first.problem] if first and first.alarm else []
+
+
 def wait_quorum(cluster: Cluster) -> None:
     """Wait until every member is healthy and one leads."""
     client = Etcd(cluster)
@@ -133,9 +164,11 @@ def wait_quorum(cluster: Cluster) -> None:
         members = client.members()
         if all(m.healthy for m in members) and sum(m.leader for m in members) == 1:
             return None
+        if alarmed := next((m for m in members if m.alarm), None):
+            raise CitadelleError(f"{alarmed.problem}.")
         return ", ".join(f"{m.name} muet" for m in members if not m.healthy) or "pas de chef"
 
-    advice = "Voir « invoke logs --node etcd1 »."
+    advice = "Voir « invoke logs --node etcd1 » ; un membre abîmé : « invoke node.rebuild »."
     wait_until(missing, "Quorum d'etcd", QUORUM_SECONDS, advice)
 
 
@@ -154,21 +187,6 @@ def _value(cluster: Cluster, name: str) -> str | None:
     key = key_of(f"{prefix(cluster.topology)}{name}")
     found = as_root(cluster).call("/kv/range", key).get("kvs", [])
     return base64.b64decode(found[0]["value"]).decode() if found else None
-
-
-def watched(cluster: Cluster) -> dict[str, str]:
-    """Return which primary each standby watches; empty when etcd does not say.
-
-    From the keys that each pod's succession.py (docker/patroni) keeps while it is at work.
-    """
-    client, start = Etcd(cluster), f"{prefix(cluster.topology)}succession/"
-    try:
-        client.login(PATRONI_USER, cluster.settings.etcd_patroni_password.reveal())
-        found = client.call("/kv/range", range_of(start)).get("kvs", [])
-    except CitadelleError:
-        return {}
-    texts = ((base64.b64decode(row[part]).decode() for part in ("key", "value")) for row in found)
-    return {key.removeprefix(start): value for key, value in texts}
 
 
 def prefix(topology: Topology) -> str:

@@ -42,6 +42,11 @@ def ensure_auth(cluster: Cluster) -> bool:
     return changed or not enabled
 
 
+def is_blank(cluster: Cluster) -> bool:
+    """Tell whether etcd has never been set up, or has lost its data."""
+    return not _auth_enabled(Etcd(cluster))
+
+
 def refuses_root(cluster: Cluster) -> bool:
     """Tell whether etcd answers, and says that root has another password than .env's."""
     try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -69,6 +70,14 @@ class Patroni:
             return {}
         return found
 
+    def damaged(self, node: str) -> bool:
+        """Tell whether a node says that it has read a page whose checksum is wrong."""
+        try:
+            metrics = self.request(node, "GET", "/metrics").text
+        except httpx.HTTPError:
+            return False
+        return bool(re.search(r"^citadelle_checksum_failures [1-9]", metrics, re.M))
+
     def leader(self) -> str | None:
         """Return the node that says itself that it holds the lock and runs, if any.
 
@@ -88,7 +97,8 @@ class Patroni:
     def _is_primary(self, node: str) -> bool:
         try:
             response = self.request(node, "GET", "/primary")
-            running = response.json().get("state") == "running"
+            said = response.json()
+            running = (said.get("state"), said.get("role")) == ("running", "primary")
         except (httpx.HTTPError, ValueError):
             return False
         return response.status_code == httpx.codes.OK and running
@@ -118,7 +128,8 @@ def _member(row: dict[str, Any]) -> Member:
     return Member(
         name=row["name"],
         role=row["role"],
-        state=row["state"],
+        # What Patroni calls any replica that has a restore_command and does not stream.
+        state="running" if row["state"] == "in archive recovery" else row["state"],
         timeline=row.get("timeline"),
         lag_bytes=0 if row["role"] == "leader" else lag if isinstance(lag, int) else None,
     )

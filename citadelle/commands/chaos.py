@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import secrets
+
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.commands import profile as profile_
@@ -57,6 +60,39 @@ def chaos_run(  # the command's options
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
         if not command.play(cluster, faults, runs, duration or None, databases):
+            raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
+
+
+@task(
+    name="soak",
+    help={
+        "minutes": "Durée ; la dernière panne va à son terme.",
+        "seed": "Graine du tirage, pour rejouer le même ordre ; au hasard sinon.",
+        "fault": "Pannes à tirer, séparées par des virgules ; toutes celles sans humain sinon.",
+        "yes": "Ne pas demander de confirmation.",
+    },
+)
+def chaos_soak(
+    _c: Context, minutes: int = Whole(60), seed: int = Whole(0), fault: str = "", yes: bool = False
+) -> None:
+    """Tirer des pannes au hasard sous la charge mixte, une heure durant.
+
+    Interrompt le service du cluster. Exemple : invoke chaos.soak --minutes 60 --seed 7
+    """
+    from citadelle.prove.chaos import command, soak
+
+    with operator():
+        if minutes < 1:
+            raise CitadelleError("--minutes : au moins 1.")
+        faults = command.chosen(fault, everything=False) if fault else soak.UNAIDED
+        cluster = on_one_machine(current_cluster(), FAULTS)
+        databases = profile_.databases("mixte", cluster, "chaos.soak")
+        if not yes:
+            asked = f"{minutes} min de pannes sur « {cluster.name} ». Tapez son nom : "
+            confirm(asked, cluster.name, "Rien n'a été provoqué.")
+        seed = seed or 1 + secrets.randbelow(10**6)
+        console.print(f"Pour rejouer ce tirage : --seed {seed}")
+        if not command.play(cluster, soak.draw(faults, seed, 60 * minutes), 1, None, databases):
             raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
 

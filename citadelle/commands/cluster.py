@@ -175,7 +175,8 @@ def doctor(_c: Context) -> None:
         cluster = current_cluster()
         seen = status.observe(cluster)
         if not seen.leader:
-            raise CitadelleError("Pas de primaire à examiner : « invoke status » dit pourquoi.")
+            why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
+            raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
         unkept = kept_images.warnings(cluster) if cluster.topology.backup else ()
         doctor_.show([*found, *(doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept)])

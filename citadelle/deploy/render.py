@@ -33,6 +33,7 @@ TEMPLATES = {
     Role.HAPROXY: {
         "haproxy.cfg": "haproxy/haproxy.cfg.j2",
         "cancel.lua": "haproxy/cancel.lua.j2",
+        "checks.lua": "haproxy/checks.lua.j2",
     },
     Role.PGBOUNCER: {
         "pgbouncer.ini": "pgbouncer/pgbouncer.ini.j2",

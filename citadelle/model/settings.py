@@ -36,6 +36,7 @@ class Settings:
     server_extra_names: tuple[str, ...] = net.names()
 
     remote_replication: str = v.choice("asynchrone", "secours", "synchrone")
+    synchronous_strict: str = v.choice("non", "oui")
 
     etcd_client_port: int = v.port("etcd")
     etcd_peer_port: int = v.port("etcd")
@@ -110,6 +111,7 @@ class Settings:
 
     haproxy_ro_preference: str = v.choice("locale", "toutes")
     haproxy_ro_primary: str = v.choice("jamais", "secours")
+    haproxy_ro_max_lag_mb: int = v.integer(1, 1048576)
 
     pooling: str = v.choice("souple", "strict")
     cancel_requests: str = v.choice("souple", "strict")

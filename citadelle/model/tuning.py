@@ -17,6 +17,7 @@ ALLOWED = re.compile(
     r"|enable_\w+|\w+_cost|default_statistics_target|(from|join)_collapse_limit|jit"
     r"|max_parallel_\w+"
     r"|(auto)?vacuum_\w+|deadlock_timeout"
+    r"|hot_standby_feedback|max_standby_(streaming|archive)_delay"
     r"|log_(autovacuum_min_duration|temp_files)"
 )
 # A number and its unit, or a word: PostgreSQL itself says whether it takes it.
@@ -32,8 +33,9 @@ def settings(value: str) -> tuple[tuple[str, str], ...]:
             raise ValueError(f"« {item} » : attendu « nom=valeur », par exemple max_wal_size=8GB")
         if not ALLOWED.fullmatch(name):
             raise ValueError(
-                f"« {name} » ne se règle pas ici : mémoire, WAL, planificateur, parallélisme et "
-                "vacuum seulement ; celui d'une session se donne au rôle (ALTER ROLE … SET)"
+                f"« {name} » ne se règle pas ici : mémoire, WAL, planificateur, parallélisme, "
+                "vacuum et conflits de rejeu seulement ; "
+                "celui d'une session se donne au rôle (ALTER ROLE … SET)"
             )
         if name == "max_slot_wal_keep_size" and wanted.startswith("-"):
             raise ValueError(f"« {item} » : un réplica absent remplirait le disque du primaire")

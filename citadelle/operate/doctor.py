@@ -22,6 +22,7 @@ OLD_IDENTIFIERS, EXPIRING_IDENTIFIERS = 500_000_000, 1_200_000_000
 # A quarter of what a slot may keep unless .env says otherwise (config/patroni/patroni.yml.j2).
 RETAINED_BYTES = GIB // 2
 LONG_TRANSACTION_SECONDS = HOUR // 4
+HELD_IDENTIFIERS = 1_000_000
 CROWDED = 0.8
 # Autovacuum takes a table at 20 % of dead rows: at twice as many, it does not keep up.
 BLOATED, BLOATED_ROWS = 0.4, 50_000
@@ -93,15 +94,16 @@ def _identifiers(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _damages(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["damages"]:
-        yield Advice(
-            Urgency.NOW,
-            f"Base {row['name']} : {quantity(row['pages'], 'page')} de somme de contrôle fausse",
-            "Le disque du primaire rend autre chose que ce qui y fut écrit.",
-            "« invoke switchover », puis refaites l'ancien primaire sur un autre disque "
-            '(« invoke patronictl --arguments "reinit …" »)',
-        )
+def _feedback(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["feedback"]:
+        if row["age"] > HELD_IDENTIFIERS:
+            yield Advice(
+                Urgency.SOON,
+                f"{row['name']} retient VACUUM depuis {count(row['age'])} transactions",
+                "Un rapport y dure, ou il est arrêté : aucune ligne morte n'est rendue "
+                "(hot_standby_feedback).",
+                "cherchez-y la plus vieille transaction (pg_stat_activity), ou relancez-le",
+            )
 
 
 def _slots(vitals: Vitals) -> Iterator[Advice]:
@@ -110,8 +112,8 @@ def _slots(vitals: Vitals) -> Iterator[Advice]:
             yield Advice(
                 Urgency.SOON,
                 f"Slot {row['name']} : il a perdu le journal qu'il devait garder",
-                "Qui s'en sert ne peut plus reprendre : un réplica se recopie, un abonnement se "
-                "refait.",
+                "Qui s'en sert ne peut plus reprendre : un réplica se répare seul, un abonnement "
+                "se refait.",
                 "par « invoke psql --path superuser » : "
                 f"SELECT pg_drop_replication_slot('{row['name']}')",
             )
@@ -246,10 +248,10 @@ def _sequences(vitals: Vitals) -> Iterator[Advice]:
 
 
 RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
-    _damages,
     _identifiers,
     _collations,
     _slots,
+    _feedback,
     _arrivals,
     _transactions,
     _connections,

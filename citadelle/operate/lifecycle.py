@@ -10,7 +10,7 @@ import yaml
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
-from citadelle.clients import connect, engine, etcd, etcd_users
+from citadelle.clients import connect, dcs, engine, etcd, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery, image_build, images, render, validate
 from citadelle.model import env_file
@@ -22,6 +22,8 @@ from citadelle.operate import (
     accounts,
     backups,
     copying,
+    diagnosis,
+    election,
     etcd_leader,
     journal,
     moves,
@@ -55,13 +57,23 @@ def up(cluster: Cluster) -> Steps:
     steps = Steps()
     prepare(cluster, steps)
     restoring.refuse(cluster)
+    if nodes := election.suspend(cluster):
+        with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
+            start(cluster, *cluster.pg)
+            advice = "« invoke up » attend encore ; « invoke failover --plan » se passe de ce nœud."
+            best = election.most_advanced(
+                cluster.topology, election.positions(cluster, nodes, advice)
+            )
+            election.appoint(cluster, dcs.read(cluster), best)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
             # The first to come makes the cluster: not a node of the remote datacentre.
             start(cluster, *(node for node in cluster.pg if not cluster.topology.is_remote(node)))
-            _wait_primary(cluster)
+            wait_primary(cluster)
         start(cluster, *cluster.topology.container_names)
-        _wait_primary(cluster)
+        wait_primary(cluster)
+    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
+        raise CitadelleError("\n".join(f"{line}." for line in held))
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
     backups.open_repository(cluster, steps)
@@ -93,6 +105,9 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
         start(cluster, *_before_patroni(cluster.topology))
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster)
+        if etcd_users.is_blank(cluster):
+            # A Patroni that still runs would join an election that knows no synchronous standby.
+            stop_postgres(cluster)
         etcd_users.ensure_auth(cluster)
     install_postgres(cluster, steps)
 
@@ -100,7 +115,15 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
 def start_primary(cluster: Cluster, node: str) -> None:
     """Start one PostgreSQL, which the others will copy, and wait until it leads."""
     start(cluster, node)
-    _wait_primary(cluster)
+    wait_primary(cluster)
+    suspend_strict(cluster)
+
+
+def suspend_strict(cluster: Cluster) -> None:
+    """Let a primary that has no replica yet commit, until `share_configuration`."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
+        console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
 
 
 def stop_postgres(cluster: Cluster) -> None:
@@ -209,13 +232,14 @@ def start(cluster: Cluster, *services: str) -> None:
     compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
 
 
-def _wait_primary(cluster: Cluster) -> None:
+def wait_primary(cluster: Cluster) -> None:
+    """Wait until a node serves as the primary."""
     patroni = Patroni(cluster)
 
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    wait_until(missing, "Primaire", PRIMARY_SECONDS, "Voir « invoke logs --node pg1 ».")
+    wait_until(missing, "Primaire", PRIMARY_SECONDS, "« invoke status » dit pourquoi.")
 
 
 def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
@@ -261,7 +285,7 @@ def share_configuration(cluster: Cluster) -> None:
 
 def wait_settled(cluster: Cluster) -> None:
     """Wait until a primary serves, both replicas follow and every entrance leads to them."""
-    _wait_primary(cluster)
+    wait_primary(cluster)
     wait_replicas(cluster)
     _wait_entrances(cluster)
 

@@ -31,7 +31,7 @@ DRAIN_SECONDS = 30
 # what applications breathe between two transactions: at 20 ms, clients with a pause of 20 ms
 # were closed just as they spoke.
 IDLE_SECONDS = (0.5, 0.005, 0.001)
-# A replica that has just restarted catches up before HAProxy counts it in (lag=16MB), in seconds.
+# A replica that has just restarted catches up before HAProxy counts it in, in seconds.
 READER_SECONDS = 120.0
 # A primary and its only replica.
 ONE_READER = 2

@@ -130,7 +130,7 @@ def cluster(status: Status) -> Table:
         address = _address(status.topology, etcd.name, "dcs")
         dc = status.topology.datacenter(etcd.name)
         silent = "inconnu" if status.containers[etcd.name] == UNKNOWN else "muet"
-        health = _state(etcd.healthy, "sain" if etcd.healthy else silent)
+        health = _state(etcd.healthy, "sain" if etcd.healthy else etcd.alarm or silent)
         grid.add_row(etcd.name, dc, role, health, "", "", address)
     for member in status.members:
         _add_member(grid, status, member)
@@ -173,6 +173,8 @@ def _promotable(status: Status) -> str:
 def _succession(status: Status) -> str:
     """Return, in words, what a primary that falls silent would cost."""
     s = status.topology.settings
+    if any(member.alarm for member in status.etcd):
+        return "Aucune bascule tant qu'etcd n'écrit pas."
     if status.heirs:
         return f"Surveille le primaire, prêt à lui succéder : {', '.join(status.heirs)}."
     why = "" if s.succession_seconds else " (SUCCESSION_SECONDS=0)"

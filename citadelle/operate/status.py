@@ -8,10 +8,11 @@ from datetime import date
 from typing import Any
 
 from citadelle import pki
+from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.workspace import ROOT
-from citadelle.clients import connect, lag, pgbouncer
-from citadelle.clients.etcd import Etcd, watched
+from citadelle.clients import connect, dcs, lag, pgbouncer
+from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Member, Patroni
@@ -21,6 +22,7 @@ from citadelle.model.topology import Topology
 from citadelle.operate import (
     backups,
     containers,
+    diagnosis,
     drilled,
     etcd_leader,
     freshness,
@@ -71,6 +73,9 @@ class Status:
     saved: repository.Repository | None = None
     # What was begun, or should be tried: a drill, a change of version or of authority (French).
     unfinished: list[str] = field(default_factory=list)
+    # What needs a person, each with its command (French); and the nodes with damaged pages.
+    causes: list[str] = field(default_factory=list)
+    damaged: list[str] = field(default_factory=list)
 
     @property
     def leader(self) -> str | None:
@@ -85,6 +90,8 @@ class Status:
     @property
     def heirs(self) -> list[str]:
         """Who would succeed the primary within seconds, should it fall silent."""
+        if any(member.alarm for member in self.etcd):
+            return []
         return [node for node, primary in self.watched.items() if primary == self.leader]
 
     def lag_seconds(self, member: Member) -> float | None:
@@ -95,9 +102,10 @@ class Status:
         """Tell whether it could take over now with every acknowledged write.
 
         Every commit waited for it (Patroni's role comes from ``/sync`` in etcd, also while there
-        is no primary), its PostgreSQL runs, and .env does not bar it.
+        is no primary), its PostgreSQL runs undamaged, etcd writes, and .env does not bar it.
         """
         ready = member.role == "sync_standby" and member.state in ("streaming", "running")
+        ready &= member.name not in self.damaged and not any(m.alarm for m in self.etcd)
         return ready and member.name in self.topology.pg and self.topology.priority(member.name) > 0
 
     @property
@@ -115,14 +123,15 @@ class Status:
 
         ``but`` are containers that need not run.
         """
-        found = [f"{reason} (état inconnu)" for reason in self.silent.values()]
+        found = [*self.causes]
+        found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
         found += [
             f"{container} : {words.state(word)}"
             for container, word in self.containers.items()
             if word not in ("healthy", containers.UNKNOWN) and container not in but
         ]
         found += [f"{pooler} : {reason}" for pooler, reason in self.refusals.items()]
-        found += [f"{m.name} ne répond pas" for m in self.etcd if not m.healthy]
+        found += dict.fromkeys(m.problem for m in self.etcd if not m.healthy)
         found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
         if sum(m.leader for m in self.etcd) != 1:
             found.append("etcd n'a pas un chef et un seul")
@@ -180,6 +189,7 @@ class Status:
                 "heirs": self.heirs,
             },
             "backups": repository.as_json(self.saved),
+            "problems": self.problems(),
             "warnings": self.warnings(),
             "silent_machines": [*self.silent],
         }
@@ -227,16 +237,25 @@ def observe(cluster: Cluster) -> Status:
     seen = health(cluster)
     saved = repository.observe(cluster.topology, seen.leader)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
+    try:
+        keys = dcs.read(cluster)
+        causes = [*diagnosis.causes(cluster.topology, keys)]
+    except CitadelleError as error:  # silent members are among the problems already
+        blank = "authentication is not enabled" in str(error)
+        keys, causes = dcs.Keys(), [diagnosis.ETCD_LOST] if blank else []
     return replace(
         seen,
         seconds=lag.seconds(cluster.topology, seen.leader),
         crowded=list(_crowded(cluster, balancers)),
         expiry=pki.expiry(cluster),
         packages=freshness.as_of(cluster.home, seen.running),
-        watched=watched(cluster),
+        watched=keys.below("succession/"),
+        causes=causes,
+        damaged=[node for node in cluster.pg if keys.damaged(node)],
         unkept=vault.advice(cluster.home),
         saved=saved,
         unfinished=[
+            *diagnosis.repairs(cluster.topology, keys),
             *major.warnings(cluster.home),
             *drilled.warnings(saved),
             *mirror.warnings(cluster.topology, saved),

@@ -20,7 +20,7 @@ from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, wait_until
-from citadelle.clients import haproxy, pgbouncer, postgres
+from citadelle.clients import engine, etcd, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Database
@@ -31,6 +31,8 @@ from citadelle.operate.pause import Pause
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
+# For so long after this file is touched, no reader holds back replay (docker/monitor/readers.py).
+END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
 # Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
 # What Patroni, then both load balancers, take while clients wait (docs/delais.md): with less
@@ -75,7 +77,7 @@ def run(cluster: Cluster, steps: Steps, target: str = "") -> Switchover:
     start, late = time.monotonic(), ""
     patroni, balancers = Patroni(cluster), Routing(cluster)
     with steps.step("Vérifications"):
-        plan = prepare(cluster, target)
+        plan = prepare(cluster, target, end_readers=True)
     with steps.step("Points de contrôle"):
         _checkpoint(cluster.topology, plan)
     with pause.paused(cluster, steps) as held:
@@ -113,21 +115,22 @@ def _alone(patroni: Patroni, leader: str) -> str | None:
     return ", ".join(f"{row['name']} {words.state(row['state'])}" for row in rows)
 
 
-def prepare(cluster: Cluster, target: str = "") -> SwitchoverPlan:
+def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
     """Return what would happen; CitadelleError with every reason why it must not."""
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
     # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
     # backup ends two, looks like a delay.
-    deadline = time.monotonic() + cluster.settings.patroni_loop_wait + 1
-    while True:
-        seen = _cluster(patroni, leader)
-        members = {row["name"]: row for row in seen["members"]}
-        chosen = target or choose(cluster.topology, members)
-        if _near(members.get(chosen, {})) or time.monotonic() > deadline:
-            break
-        time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
-    problems = cluster_problems(seen) + target_problems(cluster.topology, members, leader, chosen)
+    seen, members, chosen = _look(cluster, leader, target, cluster.settings.patroni_loop_wait + 1)
+    problems = cluster_problems(seen) + etcd.alarms(cluster)
+    row = members.get(chosen, {})
+    if chosen in cluster.pg and patroni.damaged(chosen):
+        problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
+    if end_readers and not problems and row.get("role") == "sync_standby" and not _near(row):
+        console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
+        engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
+        seen, members, chosen = _look(cluster, leader, target, REPLAY_SECONDS)
+    problems += target_problems(cluster.topology, members, leader, chosen)
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
         problems.append(wrong)
     with pgbouncer.consoles(cluster) as consoles:
@@ -135,6 +138,20 @@ def prepare(cluster: Cluster, target: str = "") -> SwitchoverPlan:
     if problems:
         raise CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
+
+
+def _look(
+    cluster: Cluster, leader: str, target: str, seconds: float
+) -> tuple[dict[str, Any], Members, str]:
+    """Return the cluster, its members and the target, once that is near or the time is over."""
+    patroni, deadline = Patroni(cluster), time.monotonic() + seconds
+    while True:
+        seen = _cluster(patroni, leader)
+        members = {row["name"]: row for row in seen["members"]}
+        chosen = target or choose(cluster.topology, members)
+        if _near(members.get(chosen, {})) or time.monotonic() > deadline:
+            return seen, members, chosen
+        time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
 
 
 def _cluster(patroni: Patroni, leader: str) -> dict[str, Any]:

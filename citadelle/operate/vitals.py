@@ -20,9 +20,9 @@ Vitals = dict[str, list[Row]]
 
 SERVER = {
     "identifiers": "SELECT datname AS name, age(datfrozenxid) AS age FROM pg_database",
-    "damages": """
-        SELECT datname AS name, checksum_failures AS pages
-        FROM pg_stat_database WHERE checksum_failures > 0""",
+    "feedback": """
+        SELECT slot_name AS name, age(xmin) AS age
+        FROM pg_replication_slots WHERE xmin IS NOT NULL""",
     "slots": """
         SELECT slot_name AS name, active, wal_status AS status,
             pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint AS bytes

@@ -17,12 +17,16 @@ OWN = f"mkdir -p {PGDATA}; chown {UID[Role.PG]}:{UID[Role.PG]} {PGDATA}; chmod 7
 # Nothing for a replica that still waits for its copy.
 VERSION = f"if [ -e {PGDATA}/PG_VERSION ]; then cat {PGDATA}/PG_VERSION; fi"
 FREE = f"df --output=avail --block-size=1 {DATA} | tail -n 1"
+# To count or delete the files of terabytes.
+SECONDS = 24 * 3600
 
 
 def run(image: str, volume: str, script: str) -> str:
     """Run a few lines of shell on data, as whoever may move them; nothing else is in reach."""
     options = [f"--volume={volume}:{DATA}"]
-    return Confined(image, user=0, rights=WRITE_ANY, options=options).run("sh", "-euc", script)
+    return Confined(image, user=0, rights=WRITE_ANY, options=options).run(
+        "sh", "-euc", script, seconds=SECONDS
+    )
 
 
 def within(cluster: Cluster, node: str, script: str) -> str:

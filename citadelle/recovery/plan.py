@@ -53,7 +53,8 @@ class PromotionPlan:
 
 def plan(topology: Topology, node: str, seen: Sight) -> PromotionPlan:
     """Judge what was seen."""
-    return PromotionPlan(topology, node, seen, _wrong(seen), living(seen.lost, seen.quorum))
+    alive = living(seen.lost, seen.quorum, seen.unpromoted)
+    return PromotionPlan(topology, node, seen, _wrong(seen), alive)
 
 
 def only_node(topology: Topology) -> str:
@@ -83,11 +84,14 @@ def check_node(topology: Topology, node: str) -> None:
         )
 
 
-def living(nodes: tuple[LostNode, ...], members: tuple[str, ...]) -> list[str]:
+def living(
+    nodes: tuple[LostNode, ...], members: tuple[str, ...], unpromoted: str = ""
+) -> list[str]:
     """Return the reasons to think that the preferred site lives, in French."""
     found = [f"{m.name} répond ({m.answer})" for m in nodes if m.living and kind_of(m.name) == "pg"]
     if members:
-        found.append(f"etcd a la majorité ({', '.join(members)}) : Patroni y bascule de lui-même")
+        why = unpromoted or "Patroni y bascule de lui-même"
+        found.append(f"etcd a la majorité ({', '.join(members)}) : {why}")
     found += [f"{m.name} est en pause : réveillé, il reprendrait" for m in nodes if _frozen(m)]
     return found
 

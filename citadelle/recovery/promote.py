@@ -24,7 +24,7 @@ from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import journal, words
+from citadelle.operate import journal, lifecycle, words
 from citadelle.operate.journal import Journal
 from citadelle.recovery import data_loss, fence, plan, quorum, sight
 from citadelle.recovery.plan import PromotionPlan
@@ -139,8 +139,9 @@ def _takeover(cluster: Cluster, steps: Steps, known: Journal) -> None:
     with _noted(cluster.home, steps, known, f"{known.node} promu"):
         _still_lost(cluster, known)
         _promote(cluster, known)
+    lifecycle.suspend_strict(cluster)
     with _noted(cluster.home, steps, known, "Écriture par les entrées du site distant"):
-        _wait_entrances(cluster)
+        wait_entrances(cluster)
     known.finished = known.finished or _now()
     known.save(cluster.home)
 
@@ -247,7 +248,7 @@ def _said(orders: list[Future[httpx.Response]]) -> str:
     return f"Patroni répond {answer.status_code} {answer.text.strip()}"
 
 
-def _wait_entrances(cluster: Cluster) -> None:
+def wait_entrances(cluster: Cluster) -> None:
     """Write through the load balancer and the pooler that are left: clients list both sites."""
     strict = cluster.settings.pooling == "strict"
 

@@ -5,18 +5,19 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 import httpx
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, postgres, ssh
+from citadelle.clients import dcs, engine, postgres, ssh
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import containers, words
+from citadelle.operate import containers, diagnosis, words
 from citadelle.recovery import quorum
 from citadelle.recovery.data_loss import Bound, Received, bound
 from citadelle.recovery.quorum import Past
@@ -64,6 +65,7 @@ class Sight:
     past: Past | None
     past_problem: str
     stopped: datetime | None  # when the engine saw the last PostgreSQL of the lost site end
+    unpromoted: str = ""  # why Patroni promotes nobody although etcd has its quorum
 
     @property
     def bound(self) -> Bound:
@@ -80,6 +82,10 @@ def look(cluster: Cluster, node: str) -> Sight:
     """
     members = [member.name for member in Etcd(cluster).members() if member.healthy]
     past, problem = (None, "") if members else _past(cluster)
+    keys = dcs.Keys()
+    # A member still says that it is healthy just after the loss of its quorum.
+    with suppress(CitadelleError):
+        keys = dcs.read(cluster) if members else keys
     return Sight(
         at=datetime.now(UTC),
         lost=lost_nodes(cluster),
@@ -88,6 +94,7 @@ def look(cluster: Cluster, node: str) -> Sight:
         past=past,
         past_problem=problem,
         stopped=stopped(cluster.topology, lost(cluster.topology, cluster.pg)),
+        unpromoted=diagnosis.nobody_promoted(cluster.topology, keys),
     )
 
 
@@ -106,14 +113,14 @@ def lost_nodes(cluster: Cluster) -> tuple[LostNode, ...]:
     states = containers.health(cluster)
     nodes = lost(cluster.topology)
     with ThreadPoolExecutor(len(nodes)) as pool:
-        answers = list(pool.map(lambda node: _answer(cluster, node), nodes))
+        answers = list(pool.map(lambda node: answer(cluster, node), nodes))
     return tuple(
-        LostNode(node, {c: states[c] for c in cluster.topology.services(node)}, *answer)
-        for node, answer in zip(nodes, answers, strict=True)
+        LostNode(node, {c: states[c] for c in cluster.topology.services(node)}, *said)
+        for node, said in zip(nodes, answers, strict=True)
     )
 
 
-def _answer(cluster: Cluster, node: str) -> tuple[str, bool]:
+def answer(cluster: Cluster, node: str) -> tuple[str, bool]:
     """Return what the network says of one node, and whether it lives."""
     if node in cluster.etcd:
         healthy = Etcd(cluster).member(node).healthy

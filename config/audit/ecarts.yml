@@ -87,9 +87,10 @@
   revoir_avant: 2027-05-22
 
 - controle: LI-14
+  selon_la_machine: true
   justification: >-
     Sans réplica sain, le primaire continue seul : la disponibilité est préférée à l'arrêt. « invoke
-    status » le signale, et RE-01 échoue tant que cela dure.
+    status » le signale, et RE-01 échoue tant que cela dure. SYNCHRONOUS_STRICT=oui fait l'autre choix.
   relu_par: responsable du projet
   le: 2026-11-22
   revoir_avant: 2027-05-22

@@ -13,6 +13,10 @@
 
 PG_MODULE_MAGIC;
 
+/* The other files of this library. */
+extern void protect_commits(void);
+extern void silence_probes(void);
+
 /* What drivers and frameworks set for a connection. */
 static const char *const announced[] = {
 	"client_min_messages",
@@ -29,4 +33,6 @@ _PG_init(void)
 {
 	for (size_t i = 0; i < lengthof(announced); i++)
 		find_option(announced[i], false, false, FATAL)->flags |= GUC_REPORT;
+	protect_commits();
+	silence_probes();
 }

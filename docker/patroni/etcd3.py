@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import logging
 import re
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -80,7 +81,18 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
             client.password = delivered["password"]
             return bool(login(client, **options))
 
+    def _postgresql_cluster_loader(self, path: str) -> Any:  # noqa: ANN401  # Patroni's
+        """Refuse an etcd without users: it has lost its data, and the first to come would lead."""
+        if not self._client._token:  # nothing else says so
+            self._authenticate()
+        if not self._client._token:
+            raise etcd3_patroni.Etcd3Error("etcd a perdu ses données : « invoke up »")
+        return super()._postgresql_cluster_loader(path)
+
     def _cluster_from_nodes(self, nodes: dict[str, dict[str, Any]]) -> Any:  # noqa: ANN401  # Patroni's
+        if self._shared and f"quarantine/{self._name}" in nodes:
+            # Before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
+            sys.exit(f"{self._name} est en quarantaine : voir « invoke status ».")
         kept = {key: node for key, node in nodes.items() if not key.startswith(self._MEMBERS)}
         for name, addresses in self._members.items():
             if node := nodes.get(self._MEMBERS + name):

@@ -50,14 +50,17 @@ TEMPORARY = re.compile(r"pgsql_tmp(\d+)\.")
 # lock: hence functions instead of views, and a signal of ours instead of pg_terminate_backend().
 LOCKS = """
 WITH held AS (
-    SELECT pid, count(*) AS locks,
+    SELECT pid, backend_type, count(*) AS locks,
         sum(count(*)) OVER (PARTITION BY usesysid) AS of_role, sum(count(*)) OVER () AS of_all
     FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
-    WHERE NOT fastpath AND mode <> 'SIReadLock' GROUP BY pid, usesysid
+    WHERE NOT fastpath AND mode <> 'SIReadLock' GROUP BY pid, usesysid, backend_type
 )
 SELECT pid, locks FROM held
-WHERE of_all > current_setting('max_locks_per_transaction')::int
-    * current_setting('max_connections')::int
+WHERE backend_type = 'client backend'
+    AND of_all > current_setting('max_locks_per_transaction')::int
+        * current_setting('max_connections')::int
+    -- Locks that replay holds for the primary are no reason to end every small reader.
+    AND (NOT pg_is_in_recovery() OR locks > current_setting('max_locks_per_transaction')::int)
 ORDER BY of_role DESC, locks DESC LIMIT 1 \\watch 0.5
 """
 

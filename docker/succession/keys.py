@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import base64
 import json
+import time
+from collections.abc import Callable
 from typing import Any
+
+# A key of ours lives as long as this without the process that keeps it.
+LEASE_SECONDS = 10
 
 
 class Keys:
@@ -22,6 +27,23 @@ class Keys:
         """Return a key's value, which Patroni writes in JSON."""
         found: dict[str, Any] = json.loads(self.text(name) or "{}")
         return found
+
+    def below(self, folder: str) -> dict[str, dict[str, Any]]:
+        """Return the values of the keys that begin so, by the rest of their names."""
+        names = (name for name in self.rows if name.startswith(folder))
+        return {name.removeprefix(folder): self.json(name) for name in names}
+
+    def key(self, name: str) -> str:
+        """Return a key as etcd takes it."""
+        return encoded(f"{self.prefix}{name}")
+
+    def unchanged(self, *names: str) -> list[dict[str, Any]]:
+        """Return the conditions that these keys are as they were read, or still absent."""
+        revisions = {name: self.rows.get(name, {}).get("mod_revision", "0") for name in names}
+        return [
+            {"key": self.key(name), "target": "MOD", "mod_revision": revision}
+            for name, revision in revisions.items()
+        ]
 
     @property
     def primary(self) -> str:
@@ -41,6 +63,16 @@ class Keys:
         """Seconds of silence that .env allows a primary (SUCCESSION_SECONDS); 0: any."""
         return float(self.json("config").get("succession_seconds", 0))
 
+    @property
+    def long_patience(self) -> float:
+        """The same for one that may only be overloaded; HAProxy's `fall` is as many checks."""
+        return 5 * max(self.patience, 2)
+
+    @property
+    def stalled(self) -> str:
+        """Why the primary serves nobody, by its own monitor; empty unless that says so."""
+        return str(self.json(f"health/{self.primary}").get("stalled", ""))
+
     def priority(self, node: str) -> int:
         """Return a node's failover priority (0: never promoted)."""
         tags = self.json(f"members/{node}").get("tags", {})
@@ -53,18 +85,45 @@ class Keys:
         to strike the heir from it. The lock comes first: Patroni learns of a transaction key by
         key, and must not know the new revision while it still believes in its lock.
         """
-        lock, sync = (encoded(f"{self.prefix}{name}") for name in ("leader", "sync"))
+        lock, sync = self.key("leader"), self.key("sync")
         lease = self.rows[f"members/{node}"]["lease"]
         return {
-            "compare": [
-                {"key": key, "target": "MOD", "mod_revision": self.rows[name]["mod_revision"]}
-                for name, key in (("leader", lock), ("sync", sync))
-            ],
+            "compare": self.unchanged("leader", "sync"),
             "success": [
                 {"request_put": {"key": lock, "value": encoded(node), "lease": lease}},
                 {"request_put": {"key": sync, "ignore_value": True}},
             ],
         }
+
+
+def read(call: Callable[..., Any], prefix: str, *, certain: bool = False) -> Keys:
+    """Read Patroni's keys: any member's own view of them, or what etcd agrees on.
+
+    The second waits for a leader, and asks for one every half second. A transaction does not: a
+    member that has not yet noticed the end of its leader sends it there (etcd 3.5).
+    """
+    end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+    body = {"key": encoded(prefix), "range_end": encoded(end), "serializable": not certain}
+    return Keys(prefix, call("/kv/range", body).get("kvs", []))
+
+
+class LeasedKey:
+    """A key that ends with this process."""
+
+    def __init__(self, call: Callable[..., Any], key: str) -> None:
+        self.call, self.key = call, encoded(key)
+        self.lease, self.value, self.renewal = "", "", 0.0
+
+    def keep(self, value: str) -> None:
+        """Write it when it has changed or expired; renew it when that is due."""
+        if value == self.value and time.monotonic() < self.renewal:
+            return
+        kept = self.lease and self.call("/lease/keepalive", {"ID": self.lease})["result"].get("TTL")
+        if not kept or value != self.value:
+            lease = self.call("/lease/grant", {"TTL": LEASE_SECONDS})["ID"]
+            self.call("/kv/put", {"key": self.key, "value": encoded(value), "lease": lease})
+            self.lease = lease
+        self.value, self.renewal = value, time.monotonic() + LEASE_SECONDS / 3
 
 
 def encoded(text: str) -> str:

@@ -10,6 +10,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 # What one answer may take: of a node, of an etcd member. Without a leader, which etcd replaces in 2
@@ -24,6 +25,14 @@ OK = http.client.OK
 LOGIN = "/auth/authenticate"
 GONE = "ni Patroni ni PostgreSQL n'y écoutent plus"
 FAILURES = (OSError, http.client.HTTPException, ValueError)
+SILENT = "ne répond pas"
+# Touched by this node's monitor (docker/monitor).
+WAL_RECEIVED, PROBE_PASSED = Path("/run/patroni/wal-received"), Path("/run/patroni/probe-passed")
+
+
+def touched_within(path: Path, seconds: float) -> bool:
+    """Tell whether the monitor has seen that lately."""
+    return path.exists() and time.time() - path.stat().st_mtime < seconds
 
 
 class Etcd:
@@ -98,7 +107,7 @@ class Nodes:
         except (ConnectionRefusedError, http.client.RemoteDisconnected):
             pass  # the gateway is dead, or has no Patroni behind it
         except (OSError, http.client.HTTPException):
-            return "ne répond pas"
+            return SILENT
         finally:
             connection.close()
         return GONE if self._closed(node) else "Patroni n'y tourne plus"

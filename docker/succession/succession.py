@@ -7,8 +7,15 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from succession.keys import Keys, encoded
-from succession.others import ANSWER_SECONDS, GONE
+from succession.keys import Keys, LeasedKey, read
+from succession.others import (
+    ANSWER_SECONDS,
+    GONE,
+    PROBE_PASSED,
+    SILENT,
+    WAL_RECEIVED,
+    touched_within,
+)
 
 # Between two looks at a primary that serves, and at etcd while there is nobody to succeed.
 REST_SECONDS = 0.5
@@ -17,8 +24,8 @@ IDLE_SECONDS = 2.0
 DOUBT_SECONDS = 0.1
 # What a lease may be older than Patroni's round: two busy cores, a slow line.
 LATE_SECONDS = 1
-# The key that tells `invoke status` who is watched lives as long as this without us.
-SIGN_SECONDS = 10
+# Our own node is well if its probe, one every two seconds, passed within this.
+PROBE_SECONDS = 5
 
 
 class Succession:
@@ -32,7 +39,8 @@ class Succession:
         self.served = ""  # the last primary that was seen to serve
         self.silent = self.gone = 0.0  # seconds without service; of those, the last without anybody
         self.said = ""
-        self.sign, self.signed, self.renewal = "", "", 0.0
+        # Tells `invoke status` who is watched.
+        self.sign = LeasedKey(call, f"{prefix}succession/{name}")
 
     def turn(self) -> float:
         """Look once; return the seconds until the next look."""
@@ -43,7 +51,7 @@ class Succession:
             self._say("ne surveille personne")
             return IDLE_SECONDS
         started = time.monotonic()
-        why = self.ask(primary, "/primary")
+        why = self._stalled() or self.ask(primary, "/primary")
         if not why:
             self._serves(primary)
             return REST_SECONDS
@@ -51,7 +59,7 @@ class Succession:
         spent = min(time.monotonic() - started, ANSWER_SECONDS) + DOUBT_SECONDS
         self.silent += spent
         self.gone = self.gone + spent if why == GONE else 0.0
-        if self._late() >= 0:
+        if self._late() >= 0 and not self._overloaded(why):
             self._judge(f"{primary} : {why}, {self._duration()}")
         return DOUBT_SECONDS
 
@@ -61,14 +69,16 @@ class Succession:
         return REST_SECONDS
 
     def _look(self, *, certain: bool = False) -> None:
-        """Read Patroni's keys: any member's own view of them, or what etcd agrees on.
+        self.keys = read(self.call, self.prefix, certain=certain)
 
-        The second waits for a leader, and asks for one every half second. A transaction does not: a
-        member that has not yet noticed the end of its leader sends it there (etcd 3.5).
-        """
-        end = self.prefix[:-1] + chr(ord(self.prefix[-1]) + 1)
-        body = {"key": encoded(self.prefix), "range_end": encoded(end), "serializable": not certain}
-        self.keys = Keys(self.prefix, self.call("/kv/range", body).get("kvs", []))
+    def _stalled(self) -> str:
+        """Return why the primary serves nobody; nothing if we are no better, as on one storage."""
+        return self.keys.stalled if touched_within(PROBE_PASSED, PROBE_SECONDS) else ""
+
+    def _overloaded(self, why: str) -> bool:
+        """Tell whether a silent primary still commits, and may be waited for."""
+        commits = why == SILENT and touched_within(WAL_RECEIVED, self.keys.patience)
+        return commits and self.silent < self.keys.long_patience
 
     def _late(self) -> float:
         """Return the silence beyond our patience, in seconds; half of it is enough for GONE."""
@@ -83,7 +93,7 @@ class Succession:
             self.said = ""
         self._say(f"surveille {primary}", f"muet {self._duration()}" if self.silent else "")
         self.served, self.silent, self.gone = primary, 0.0, 0.0
-        self._sign(primary)
+        self.sign.keep(primary)
 
     def _judge(self, evidence: str) -> None:
         """Take the lock, or say what speaks against it; ``evidence`` is for the log."""
@@ -91,7 +101,7 @@ class Succession:
         self._look(certain=True)
         if self.keys.primary == primary and self.name in self.keys.heirs:
             age = None
-            if self.gone < self.keys.patience / 2:
+            if self.gone < self.keys.patience / 2 and not self._stalled():
                 age = self._lease_age()
                 evidence += f", bail renouvelé il y a plus de {age} s"
             if obstacle := next(self._obstacles(age), ""):
@@ -107,13 +117,14 @@ class Succession:
     def _obstacles(self, age: int | None) -> Iterator[str]:
         """Yield why the primary is left to its lease, in French; others are asked last.
 
-        ``age`` is that of the lease, which does not count when nobody is there to renew it.
+        ``age`` is that of the lease, which does not count when nobody is there to renew it, nor
+        when the primary says itself that it is stalled.
         """
         keys, mine = self.keys, self.keys.priority(self.name)
         config = keys.json("config")
         if config.get("pause"):
             yield "Patroni est en pause (maintenance)"
-        if self.served != keys.primary:
+        if self.served != keys.primary and not keys.stalled:
             yield "jamais vu servir d'ici, son bail décide"
         if f"members/{self.name}" not in keys.rows:
             yield f"le Patroni de {self.name} n'est plus dans etcd"
@@ -130,17 +141,6 @@ class Succession:
         """Return since when, at least, the primary has not renewed its lease (whole seconds)."""
         found = self.call("/lease/timetolive", {"ID": self.keys.rows["leader"]["lease"]})
         return int(found.get("grantedTTL", 0)) - int(found["TTL"]) - 1
-
-    def _sign(self, primary: str) -> None:
-        """Keep the key that says who is watched, and that ends with this process."""
-        if primary == self.signed and time.monotonic() < self.renewal:
-            return
-        kept = self.sign and self.call("/lease/keepalive", {"ID": self.sign})["result"].get("TTL")
-        if not kept or primary != self.signed:
-            self.sign = self.call("/lease/grant", {"TTL": SIGN_SECONDS})["ID"]
-            key, value = encoded(f"{self.prefix}succession/{self.name}"), encoded(primary)
-            self.call("/kv/put", {"key": key, "value": value, "lease": self.sign})
-        self.signed, self.renewal = primary, time.monotonic() + SIGN_SECONDS / 3
 
     def _say(self, text: str, evidence: str = "") -> None:
         """Write one line, unless it was the last one; what varies is in ``evidence``."""

@@ -1,18 +1,15 @@
-"""Heavy cases; those that still fail are strict expected failures (docs/charge.md)."""
+"""Heavy cases, and faults under the mixed workload."""
 
 import psycopg
 import pytest
 
+from citadelle.prove.chaos import faults_pressure
+from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.mixed import clients
 from citadelle.prove.mixed.databases import BATCHES
 from tests.busy._operations import felt, operation
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
-
-
-def known(reason):
-    """Only the test's own assertion is expected to fail."""
-    return pytest.mark.xfail(raises=AssertionError, reason=reason)
 
 
 def insert(mixed, megabytes):
@@ -22,21 +19,12 @@ def insert(mixed, megabytes):
         connection.execute(clients.BURST.replace("staging", "large"), [megabytes * 1000])
 
 
-def only(outcome, *expected):
-    """Return the verdict's failures; one that is not among the expected fails the test for good."""
-    found = outcome.failures()
-    if others := [failure for failure in found if not failure.startswith(expected)]:
-        pytest.fail(str(others))
-    return found
-
-
-@known("HAProxy coupe les sessions d'un réplica en retard ; sinon, conflit avec le rejeu")
 def test_report_finishes(under_load):
     """Without any fault."""
     outcome = under_load(operation("rien", lambda _: None, hold_seconds=clients.REPORT_SECONDS))
-    only(outcome)
     report = felt(outcome, "report")
 
+    assert outcome.failures() == []
     assert (report.errors, report.completed > 0) == ({}, True)
 
 
@@ -45,3 +33,17 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
     outcome = under_load(operation("insert", lambda _: insert(mixed, 3200)))
 
     assert outcome.failures() == []
+    assert [error for error in felt(outcome, "report").errors if "requête" in error] == []
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        *faults_pressure.FAULTS,
+        *named("replica-sourd", "rapport-bloquant", "pod-tue-apres-chargement"),
+    ],
+    ids=lambda fault: fault.name,
+)
+def test_fault(under_load, fault):
+    """No failover without cause; after one with cause, the old primary follows again."""
+    assert under_load(fault).failures() == []

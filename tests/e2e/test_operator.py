@@ -53,6 +53,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "packages_as_of",
         "backups",
         "silent_machines",
+        "problems",
     }
     assert set(seen) == keys
     place = {"name", "role", "state", "timeline", "dc"}

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.model.cluster import Cluster
+from citadelle.prove.chaos import containers
 from tests.arena import raised
+from tests.resilience._scene import Scene
 
 
 @pytest.fixture(scope="session")
@@ -15,3 +17,13 @@ def arena() -> Iterator[Cluster]:
     """One for the session."""
     with raised("chaos") as arena:
         yield arena
+
+
+@pytest.fixture
+def scene(arena):
+    """Whatever the test stopped is started again, and the cluster must heal by itself."""
+    found = Scene(Cluster.load(arena.home))
+    yield found
+    containers.revive(found)
+    found.wait_healthy()
+    found.write("DROP TABLE kept")

@@ -10,6 +10,7 @@ import pytest
 
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
+from citadelle.prove.audit.parameters import COMMANDS
 from tests.laboratory import PG
 from tests.probes import etcd, logs, postgres
 
@@ -37,9 +38,9 @@ def attacked(copy: Cluster) -> Iterator[Cluster]:
 
 
 def test_nobody_follows_it(attacked: Cluster) -> None:
-    """A primary still leads, its replicas follow it, and no command is set."""
+    """A primary still leads, its replicas follow it, and no other command is set."""
     patroni = Patroni(attacked)
     assert patroni.leader() is not None
     for node in PG:
         for name in ("restore_command", "archive_cleanup_command"):
-            assert postgres.rows(attacked.topology, node, f"SHOW {name};") == [""]
+            assert postgres.rows(attacked.topology, node, f"SHOW {name};") == [COMMANDS[name]]

@@ -27,6 +27,8 @@ VALUES = {
     "APP_LOCALE": "fr-FR",
     "EXTRA_DATABASES": "",
     "REMOTE_REPLICATION": "asynchrone",
+    "SYNCHRONOUS_STRICT": "non",
+    "HAPROXY_RO_MAX_LAG_MB": "16",
     "HAPROXY_RO_PREFERENCE": "locale",
     "HAPROXY_RO_PRIMARY": "jamais",
     "ETCD_CLIENT_PORT": "2379",

@@ -58,7 +58,7 @@ class Etcd:
     def _transaction(self, body: Mapping[str, Any]) -> dict[str, Any]:
         for wanted in body["compare"]:
             name = decoded(wanted["key"]).removeprefix(PREFIX)
-            if self.rows[name]["mod_revision"] != wanted["mod_revision"]:
+            if self.rows.get(name, {}).get("mod_revision", "0") != wanted["mod_revision"]:
                 return {}
         for operation in body["success"]:
             self.write(operation["request_put"])

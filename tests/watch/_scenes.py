@@ -103,6 +103,21 @@ SCENES = (
     Scene("réplica redémarré", {up("patroni", "pg3", "remote"): "1x50 0x8 1x92"}),
     Scene("personne ne mène", {patroni("primary", "pg1"): GONE}, ("AucunPrimaire",)),
     Scene("deux mènent", {patroni("primary", "pg2"): "1"}, ("DeuxPrimaires",)),
+    Scene(
+        "primaire bloqué vingt secondes, puis remplacé",
+        {series("citadelle_primary_stalled", instance="pg2", node="pg1"): "0x110 1x4 0x40"},
+        ("PrimaireBloque",),
+    ),
+    Scene(
+        "réplica bloqué",
+        {series("citadelle_repair_blocked", instance="pg2"): "1"},
+        ("ReplicaNonRepare",),
+    ),
+    Scene(
+        "page abîmée",
+        {series("citadelle_checksum_failures", instance="pg2"): "1"},
+        ("PagesAbimees",),
+    ),
     Scene("seul", {patroni("sync_standby", "pg2"): "0"}, ("PasDeRepliqueSynchrone",)),
     Scene("maintenance oubliée", {patroni("is_paused", "pg1"): "1"}, ("PatroniEnPause",)),
     Scene(

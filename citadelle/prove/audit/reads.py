@@ -57,8 +57,16 @@ def judged(faults: Iterable[str], good: str, command: str) -> Finding:
 
 
 def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
-    """Return the faults of each node, its name before each."""
-    return [f"{node} : {fault}" for node in nodes for fault in faults(node)]
+    """Return the faults of each node, its name before each; a silent one hides no other's."""
+    found, unknown = [], []
+    for node in nodes:
+        try:
+            found += [f"{node} : {fault}" for fault in faults(node)]
+        except CitadelleError as error:
+            unknown.append(str(error))
+    if unknown:
+        raise CitadelleError("\n".join([*unknown, *found]))
+    return found
 
 
 @once
@@ -82,7 +90,16 @@ def _quoted(word: str) -> str:
 @once
 def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> tuple[str, ...]:
     """Run one query as superuser by a node's socket: one text per row, columns parted by ``|``."""
-    return tuple(postgres.run_sql(cluster.topology, node, query, database=database).splitlines())
+    silent = vars(cluster).setdefault("silent", set())
+    try:
+        if node not in silent:
+            said = postgres.run_sql(cluster.topology, node, query, database=database)
+            return tuple(said.splitlines())
+    except CitadelleError as error:
+        if "connection to server" not in str(error):
+            raise
+        silent.add(node)
+    raise CitadelleError(f"{node} : état inconnu, PostgreSQL n'y répond pas (« invoke status »)")
 
 
 def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgres") -> str:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
@@ -37,24 +38,36 @@ def has_fixes(text: str, upstream: tuple[int, ...], debian: str) -> bool:
     return int(own[1]) >= int(revision) if own else numbers(text) >= upstream
 
 
+def _places(cluster: Cluster, component: str) -> tuple[str, ...]:
+    return next((row[1](cluster.topology) for row in COMMANDS if row[0] == component), cluster.pg)
+
+
+def _asked(cluster: Cluster, component: str, name: str) -> str:
+    if component == "PostgreSQL":
+        return parameters(cluster, name)["server_version"]
+    if component == "Patroni":
+        return str(answer(cluster, name, "/patroni")["patroni"]["version"])
+    (argv,) = [row[2] for row in COMMANDS if row[0] == component]
+    return " ".join(inside(cluster, name, *argv).splitlines()[0].split())
+
+
 @once
 def said(cluster: Cluster, component: str) -> dict[str, str]:
     """Return what a component says of its version in each container."""
-    if component == "PostgreSQL":
-        return {node: parameters(cluster, node)["server_version"] for node in cluster.pg}
-    if component == "Patroni":
-        return {
-            node: str(answer(cluster, node, "/patroni")["patroni"]["version"])
-            for node in cluster.pg
-        }
-    ((where, argv),) = [row[1:] for row in COMMANDS if row[0] == component]
-    lines = {name: inside(cluster, name, *argv).splitlines()[0] for name in where(cluster.topology)}
-    return {name: " ".join(line.split()) for name, line in lines.items()}
+    return {name: _asked(cluster, component, name) for name in _places(cluster, component)}
 
 
 def all_said(cluster: Cluster) -> dict[str, str]:
     """Return each component's version; where several run at the same time, all of them."""
+
+    def versions(component: str) -> Iterator[str]:
+        for name in _places(cluster, component):
+            try:
+                yield _asked(cluster, component, name)
+            except CitadelleError:
+                yield f"{name} : inconnue"
+
     names = ("PostgreSQL", "Patroni", *(row[0] for row in COMMANDS))
-    found = {name: " ; ".join(sorted(set(said(cluster, name).values()))) for name in names}
+    found = {name: " ; ".join(sorted(set(versions(name)))) for name in names}
     engine_version = engine.docker("version", "--format", "{{.Server.Version}}").strip()
     return {**found, "Docker Engine": engine_version}

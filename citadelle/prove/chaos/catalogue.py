@@ -12,6 +12,8 @@ from citadelle.prove.chaos import (
     faults_pressure,
     faults_processes,
     faults_proxies,
+    faults_replicas,
+    faults_stalls,
     faults_storage,
 )
 from citadelle.prove.chaos.fault import Fault
@@ -24,6 +26,8 @@ FAULTS: tuple[Fault, ...] = (
     *faults_etcd.FAULTS,
     *faults_proxies.FAULTS,
     *faults_storage.FAULTS,
+    *faults_stalls.FAULTS,
+    *faults_replicas.FAULTS,
     *faults_pressure.FAULTS,
     *drills.FAULTS,
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
@@ -31,7 +31,7 @@ def chosen(names: str, *, everything: bool) -> tuple[Fault, ...]:
 
 def play(
     cluster: Cluster,
-    faults: Sequence[Fault],
+    faults: Iterable[Fault],
     runs: int,
     hold: float | None,
     profile: Profile = SIMPLE,
@@ -51,7 +51,7 @@ def play(
             console.print(f"    [red]✘[/] {plain(problem)}")
 
     try:
-        campaign(cluster, [*faults] * runs, seen, hold, profile)
+        campaign(cluster, faults if runs == 1 else [*faults] * runs, seen, hold, profile)
     finally:
         if outcomes:
             report.show(outcomes)

@@ -28,11 +28,11 @@ CHECKPOINT;
 DROP TABLE public.citadelle_bulk;"""
 
 
-def _saturate(field: Field) -> None:
+def _saturate(field: Field, containers: int = LOOPS, each: int = 1) -> None:
     options = ("--detach", *confined.labels(field.cluster, chaos="loop"))
     loop = Confined(field.image, options=options)
-    for _ in range(LOOPS * (os.cpu_count() or 1)):
-        loop.run("timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done")
+    for _ in range(containers * (os.cpu_count() or 1)):
+        loop.run("timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait")
 
 
 def calm(field: Field) -> None:
@@ -81,6 +81,18 @@ FAULTS = (
         restore=calm,
         expectation="Pas de bascule : tout ralentit, le primaire reste.",
         hold_seconds=HOLD_SECONDS,
+        promotes=False,
+        succeeded=False,
+    ),
+    Fault(
+        name="processeur-affame",
+        title="Processeurs affamés",
+        what="Dix-huit boucles sans fin par cœur, dans six conteneurs par cœur.",
+        inject=lambda field: _saturate(field, containers=6, each=3),
+        restore=calm,
+        expectation="Pas de bascule, aucune session coupée.",
+        hold_seconds=HOLD_SECONDS,
+        max_pooled_errors=0,
         promotes=False,
         succeeded=False,
     ),

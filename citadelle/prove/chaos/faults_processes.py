@@ -76,11 +76,12 @@ FAULTS = (
     Fault(
         name="patroni-gele",
         title="Patroni figé, puis réveillé",
-        what="SIGSTOP du démon, PostgreSQL continue ; SIGCONT huit secondes plus tard.",
+        what="SIGSTOP du démon, PostgreSQL continue ; SIGCONT seize secondes plus tard.",
         inject=_freeze_patroni,
         restore=containers.revive,
         expectation="Le réplica lui succède ; au réveil, l'ancien se rembobine.",
-        hold_seconds=SUCCESSION_SECONDS,
+        # It still commits: it is waited for as an overloaded one is.
+        hold_seconds=2 * SUCCESSION_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,

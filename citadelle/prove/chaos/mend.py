@@ -15,6 +15,7 @@ from citadelle.prove.chaos import (
     cuts,
     faults_etcd,
     faults_pressure,
+    faults_stalls,
     faults_storage,
 )
 from citadelle.prove.chaos.fault import Field
@@ -50,6 +51,7 @@ def _places(cluster: Cluster) -> Iterator[tuple[Callable[[Field], None], Field]]
         yield faults_etcd.rejoin, field
     for node in cluster.pg:
         field = Field(cluster)
-        field.limited = {node}
+        field.limited, field.touched = {node}, {node}
+        yield faults_stalls.unblock, field
         yield faults_storage.free, field
     yield faults_pressure.calm, Field(cluster)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sized
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,7 +20,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.operate import status
 from citadelle.prove.chaos import mend, outcome
-from citadelle.prove.chaos.fault import Fault, Field
+from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 from citadelle.prove.chaos.judge import Answer, Judge
 from citadelle.prove.chaos.loads import Loads, loading
 from citadelle.prove.chaos.outcome import Outcome
@@ -146,7 +146,9 @@ def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = No
             with tools.workload() as workload:
                 struck = datetime.now(UTC)
                 held, during = _suffer(fault, field, loads, judge, incidents, hold)
-                healthy = _recover(fault, tools, incidents)
+                # Crash recovery, pg_rewind and replay take longer under the workload.
+                seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
+                healthy = _recover(seconds, tools, incidents)
                 loads.mark("cluster sain" if healthy is not None else "cluster malsain")
                 let_pass(TAIL_SECONDS, "Suite de la charge")
         seen = outcome.sight(judge, during)
@@ -210,13 +212,13 @@ def _restore(fault: Fault, field: Field, incidents: list[str]) -> None:
         incidents += mend.everything(field.cluster)
 
 
-def _recover(fault: Fault, tools: Instruments, incidents: list[str]) -> float | None:
+def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float | None:
     """Return the seconds to full health; None, with the reason, when the deadline passes."""
     start = time.monotonic()
     try:
         # Twice: a look that began just after the fault may have read etcd's state of before it.
         for _ in range(2):
-            _await_health(tools, fault.deadline_seconds, "Voir « invoke status ».")
+            _await_health(tools, seconds, "Voir « invoke status ».")
     except CitadelleError as error:
         incidents.append(str(error))
         return None
@@ -260,7 +262,7 @@ def let_pass(seconds: float, what: str) -> None:
 
 def campaign(
     cluster: Cluster,
-    turns: Sequence[Fault],
+    turns: Iterable[Fault],
     seen: Callable[[Outcome], None],
     hold: float | None = None,
     profile: Profile = SIMPLE,
@@ -274,7 +276,8 @@ def campaign(
     with terminated_as_interrupted(), profile as mixed:
         cluster = mixed.cluster if mixed else cluster
         steps, tools = Steps(), instruments(cluster, mixed)
+        total = f"/{len(turns)}" if isinstance(turns, Sized) else ""
         for number, fault in enumerate(turns, 1):
-            with steps.step(f"{number}/{len(turns)} {fault.title}"):
+            with steps.step(f"{number}{total} {fault.title}"):
                 found = once(fault, Field(cluster), tools, hold)
             seen(found)

@@ -18,6 +18,7 @@ class Plain:
     """Stands for Patroni's class, which would make its objects of these keys."""
 
     _CONFIG, _MEMBERS = "config", "members/"
+    _name = PG[0]
 
     def __init__(self, _config: dict[str, Any], _mpp: object) -> None:
         self._client = SimpleNamespace(set_base_uri=self._connect)

@@ -14,7 +14,7 @@ from tests.unit.operate.test_status import seen
 # A server at rest.
 QUIET: Vitals = {
     "identifiers": [{"name": "app", "age": 150_000_000}],
-    "damages": [],
+    "feedback": [],
     "collations": [],
     "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
     "arrivals": [{"name": "dossiers", "follows": True}],
@@ -45,7 +45,7 @@ def test_quiet_server_needs_nothing() -> None:
     [
         ({"identifiers": {"age": 600_000_000}}, "600 millions", Urgency.SOON),
         ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Urgency.NOW),
-        ({"damages": {"name": "app", "pages": 2}}, "2 pages", Urgency.NOW),
+        ({"feedback": {"name": "pg2", "age": 2 * 10**6}}, "pg2 retient VACUUM", Urgency.SOON),
         ({"collations": {"name": "app"}}, "ICU", Urgency.NOW),
         ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Urgency.SOON),
         ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Urgency.SOON),

@@ -85,6 +85,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(switchover, "Patroni", lambda *_: cluster)
     monkeypatch.setattr(switchover, "Routing", lambda *_: cluster)
     monkeypatch.setattr(postgres, "run_sql", sql)
+    monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
     monkeypatch.setattr("citadelle.operate.pause.Pause.left", lambda _: PATIENCE_SECONDS)
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", PATIENCE_SECONDS)
     return cluster

@@ -1,7 +1,8 @@
 """No acknowledged write is lost, in whatever order things happen.
 
 Every interleaving of a primary P, two synchronous standbys and etcd, looked through one by one. P
-never steps down here, and may fall silent or come back at any moment: nothing depends on it. What
+never steps down here, and may fall silent or come back at any moment: nothing depends on it, nor on
+its lease, which a stalled primary goes on renewing. What
 Patroni does is that of 4.1.5 (``Ha._process_multisync_replication``, ``KVCache``).
 """
 

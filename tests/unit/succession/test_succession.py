@@ -7,7 +7,7 @@ import logging
 import time
 
 import pytest
-from succession.others import GONE
+from succession.others import GONE, PROBE_PASSED, WAL_RECEIVED
 from succession.succession import DOUBT_SECONDS, REST_SECONDS, Succession
 
 from tests.unit.succession_lab import CONFIG, PREFIX, SYNC, Etcd
@@ -199,3 +199,42 @@ def test_little_is_asked_at_rest() -> None:
 
     assert pauses == [REST_SECONDS] * 5
     assert lab.etcd.paths == ["/kv/range"] * 5
+
+
+def monitor_sees(monkeypatch, *paths):
+    """What this node's monitor has touched lately."""
+    monkeypatch.setattr("succession.succession.touched_within", lambda path, _: path in paths)
+
+
+@pytest.mark.parametrize(("seen", "holder"), [([PROBE_PASSED], "pg2"), ([], "pg1")])
+def test_stalled_primary(monkeypatch, seen, holder):
+    """Although it answers and renews its lease; not by a standby that is as blocked."""
+    monitor_sees(monkeypatch, *seen)
+    lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
+    lab.etcd.left = FRESH
+    lab.suffer("", 3)
+
+    assert lab.holder == holder
+
+
+def test_stall_that_ends_in_time(monkeypatch):
+    """What etcd says at the moment of the decision counts."""
+    monitor_sees(monkeypatch, PROBE_PASSED)
+    lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
+    lab.etcd.left = FRESH
+    lab.suffer("", 1)
+    lab.etcd.put("health/pg1", {"stalled": ""})
+    lab.suffer("", 5)
+
+    assert lab.holder == "pg1"
+
+
+def test_silent_primary_that_still_commits(monkeypatch):
+    """It has five times the patience."""
+    monitor_sees(monkeypatch, WAL_RECEIVED)
+    lab = Lab()
+    lab.suffer(MUTE, 9.5)
+    assert lab.holder == "pg1"
+    lab.suffer(MUTE, 1)
+
+    assert lab.holder == "pg2"

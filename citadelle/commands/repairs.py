@@ -1,0 +1,84 @@
+"""What the cluster does not repair by itself (docs/reparation.md)."""
+
+from __future__ import annotations
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, printable
+from citadelle.clients import dcs
+from citadelle.commands import shared
+from citadelle.commands.dr import CONFIRM, YES
+from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.operate import diagnosis, lifecycle
+from citadelle.recovery import etcd_repair as etcd_repair_
+from citadelle.recovery import failover as failover_
+from citadelle.recovery import rebuild
+
+AGAIN = "relancez la même commande"
+
+
+@task(name="rebuild", help={"node": "Réplica ou membre d'etcd : pg2, etcd3...", "yes": YES})
+def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
+    """Effacer un réplica ou un membre d'etcd, et le recopier des autres.
+
+    Refusé pour le primaire, ou si les autres n'ont pas tout. Exemple : invoke node.rebuild pg2
+    """
+
+    def confirmed() -> None:
+        if node in cluster.pg and dcs.QUARANTINE + node in dcs.read(cluster).texts:
+            warn([f"{node} peut avoir la seule copie d'écritures acquittées."])
+        if not yes:
+            asked = f"Les données de {node} seront effacées. Tapez son nom : "
+            shared.confirm(asked, node, "Rien n'a été touché.")
+
+    with operator(AGAIN), alone("node.rebuild"):
+        cluster = current_cluster()
+        rebuild.run(cluster, node, confirmed, Steps())
+        console.print(f"{node} est de nouveau en service.")
+
+
+@task(
+    name="repair",
+    help={"reset": "Effacer tous les membres et repartir à neuf ; coupe le service.", "yes": YES},
+)
+def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
+    """Rendre sa place à un etcd plein (NOSPACE), sans coupure."""
+
+    def confirmed(what: str) -> None:
+        console.print(what, markup=False)
+        if not yes:
+            shared.confirm("Tapez le nom du cluster : ", cluster.name, "Rien n'a été effacé.")
+
+    def foreign(keys: list[str]) -> None:
+        shown = ", ".join(printable(key[:60]) for key in keys[:3])
+        confirmed(f"Clés qui ne sont pas au cluster, à supprimer : {len(keys)} ({shown}…).")
+
+    with operator(AGAIN), alone("etcd.repair"):
+        cluster = current_cluster()
+        if reset:
+            warning = "Le service sera coupé, et etcd effacé : quarantaines et pause comprises."
+            lifecycle.report(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
+        else:
+            etcd_repair_.reclaim(cluster, foreign, Steps())
+
+
+@task(help={"plan": "Dire qui serait promu et la perte, sans rien changer.", "confirm": CONFIRM})
+def failover(_c: Context, plan: bool = False, confirm: str = "") -> None:
+    """Promouvoir de force le survivant le plus avancé ; perte possible.
+
+    Quand le primaire est perdu sans réplica synchrone. Exemple : invoke failover --plan
+    """
+    with operator("« invoke status » dit s'il y a un primaire"):
+        cluster = current_cluster()
+        found = failover_.prepare(cluster)
+        failover_.show(found)
+        if plan:
+            console.print(f'Pour le faire : invoke failover --confirm "{found.sentence}"')
+            return
+        if (confirm or input(f"Tapez « {found.sentence} » : ")).strip() != found.sentence:
+            raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
+        with alone("failover"):
+            failover_.run(cluster, found, Steps())
+        warn(diagnosis.quarantined(cluster.topology, dcs.read(cluster)))

@@ -1,0 +1,126 @@
+"""One node's data replaced by those of the others: a PostgreSQL replica, or a member of etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import dcs, engine, postgres
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.operate import copying, etcd_member, journal, lifecycle, restoring, volumes, words
+
+STOP_SECONDS = 60
+# pg_control first: what an interruption leaves cannot be started.
+WIPE = (
+    f"{volumes.OWN}; rm -f {volumes.PGDATA}/global/pg_control; "
+    f"find {volumes.PGDATA} -mindepth 1 -delete"
+)
+SENT = "SELECT pg_size_pretty(max(backup_streamed)) FROM pg_stat_progress_basebackup"
+STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
+
+
+def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    """Rebuild it; CitadelleError, with its data whole, unless the others have all of them."""
+    lifecycle.require_known(cluster.topology, node)
+    journal.refuse(cluster.home, f"Refaire {node}")
+    if node in cluster.etcd:
+        _member(cluster, node, confirmed, steps)
+    elif node in cluster.pg:
+        _replica(cluster, node, confirmed, steps)
+    else:
+        raise CitadelleError(
+            f"{node} n'est ni un PostgreSQL ni un membre d'etcd : « invoke restart {node} »."
+        )
+
+
+def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    _majority(cluster, node)
+    confirmed()
+    others = _majority(cluster, node)
+    with steps.step(f"{node} quitte le quorum, et y revient vide"):
+        client = etcd_member.root(cluster, others)
+        if client.member(node).leader:
+            client.move_leader(node, others[0])
+        etcd_member.replace(cluster, node, client)
+        wait_until(
+            lambda: None if client.member(node).healthy else "muet",
+            node,
+            etcd_member.MEMBER_SECONDS,
+            f"Voir « invoke logs --node {node} ».",
+        )
+
+
+def _majority(cluster: Cluster, node: str) -> list[str]:
+    """Return the other members that vote; CitadelleError unless they are a quorum."""
+    voters = [m.name for m in Etcd(cluster).members() if m.healthy and not m.learner]
+    others = [name for name in voters if name != node]
+    if 2 * len(others) <= len(cluster.etcd):
+        raise CitadelleError(
+            f"Sans {node}, etcd n'a pas de majorité : rien n'a été touché. Relancez d'abord les "
+            "autres (« invoke up ») ; leurs données perdues, « invoke etcd.repair --reset »."
+        )
+    return others
+
+
+def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    _source(cluster, node)
+    restoring.refuse(cluster)
+    # A copy under way is waited for, not begun again.
+    if Patroni(cluster).state(node).get("state") != "creating replica":
+        confirmed()
+        _source(cluster, node)
+        with steps.step(f"{node} arrêté, ses données effacées"):
+            _wipe(cluster, node)
+    with steps.step(f"{node} se recopie") as tell:
+
+        def missing() -> str | None:
+            patroni = Patroni(cluster)
+            leader, own = patroni.require_leader(), patroni.state(node)
+            if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
+                return None if own.get("replication_state") == "streaming" else "démarre"
+            state = words.state(own.get("state", "starting"))
+            tell(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
+            return state
+
+        advice = f"Voir « invoke logs --node {node} »."
+        copying.wait(cluster, missing, node, lifecycle.REPLICAS_SECONDS, advice)
+
+
+def _wipe(cluster: Cluster, node: str) -> None:
+    def listed() -> str | None:
+        return "encore synchrone" if node in dcs.read(cluster).complete else None
+
+    topology = cluster.topology
+    try:
+        stop = ("stop", f"--time={STOP_SECONDS}", topology.container(node))
+        engine.docker(*stop, seconds=2 * STOP_SECONDS)
+        # Until the primary has gone on without it, its data may be needed for a failover.
+        wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
+        _source(cluster, node)
+        volumes.within(cluster, node, WIPE)
+        dcs.delete(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
+    finally:
+        for name in topology.services(node):
+            engine.docker("start", topology.container(name))
+
+
+def _source(cluster: Cluster, node: str) -> None:
+    """Raise CitadelleError unless another node is a primary that can be copied now."""
+    patroni = Patroni(cluster)
+    leader, (members, paused) = patroni.require_leader(), patroni.view()
+    keys = dcs.read(cluster)
+    busy = ", ".join(m.name for m in members if m.state == "creating replica" and m.name != node)
+    reasons = {
+        f"{node} est le primaire : « invoke switchover » d'abord": node == leader,
+        f"{leader} a des pages abîmées, peut-être intactes sur {node} : « invoke doctor »": (
+            keys.damaged(leader)
+        ),
+        f"{leader} est bloqué : « invoke status »": keys.json(f"health/{leader}").get("stalled"),
+        "Patroni est en pause : « invoke patronictl --arguments resume »": paused,
+        f"{busy} se recopie déjà : attendez qu'il réplique (« invoke status »)": busy,
+    }
+    if reason := next((text for text, present in reasons.items() if present), ""):
+        raise CitadelleError(f"{reason}. Rien n'a été effacé.")

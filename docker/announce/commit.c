@@ -1,0 +1,59 @@
+/*
+ * A cancel does not end a commit's wait for the synchronous standby.
+ *
+ * PostgreSQL answers it with a warning, then with success, for a transaction that a failover would
+ * lose (SyncRepWaitForLSN, syncrep.c). The warning is emitted while the session is still in the
+ * queue, for COMMIT, PREPARE TRANSACTION and COMMIT PREPARED alike: the wait goes on in the hook.
+ * The hook is only called for what the server logs: patroni.yml fixes log_min_messages.
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+#include "replication/syncrep.h"
+#include "storage/latch.h"
+#include "storage/proc.h"
+#include "tcop/tcopprot.h"
+#include "utils/wait_event.h"
+
+static emit_log_hook_type next_hook;
+
+/* False when the session must end first. */
+static bool
+standby_confirms(void)
+{
+	for (;;)
+	{
+		ResetLatch(MyLatch);
+		if (MyProc->syncRepState == SYNC_REP_WAIT_COMPLETE)
+			return true;
+		if (ProcDiePending)
+			return false;
+		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_POSTMASTER_DEATH, -1, WAIT_EVENT_SYNC_REP) &
+			WL_POSTMASTER_DEATH)
+			ProcDiePending = true;
+	}
+}
+
+static void
+keep_waiting(ErrorData *message)
+{
+	if (message->elevel == WARNING && MyProc && MyProc->syncRepState != SYNC_REP_NOT_WAITING &&
+		!ProcDiePending)
+	{
+		if (standby_confirms())
+			message->output_to_server = message->output_to_client = false;
+		else
+			whereToSendOutput = DestNone;	/* no acknowledgement */
+		/* A further cancel would report a committed transaction as failed. */
+		QueryCancelPending = false;
+	}
+	if (next_hook)
+		next_hook(message);
+}
+
+void
+protect_commits(void)
+{
+	next_hook = emit_log_hook;
+	emit_log_hook = keep_waiting;
+}

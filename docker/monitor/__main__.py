@@ -1,0 +1,54 @@
+"""Each job in its thread, until one fails: `start` then starts all again."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+
+from succession.others import FAILURES, Etcd
+
+from monitor.archive import Archive
+from monitor.health import Health
+from monitor.node import Node
+from monitor.probe import Probe
+from monitor.readers import Readers
+from monitor.repair import Repair
+from monitor.replica import Replica
+
+RETRY_SECONDS = 1.0
+
+
+def _repeat(turn: Callable[[], float], ended: threading.Event) -> None:
+    said = ""
+    try:
+        while True:
+            try:
+                pause, said = turn(), ""
+            except FAILURES as error:  # of etcd or Patroni
+                if not said:
+                    logging.info("%s : %s", turn.__qualname__, error)
+                pause, said = RETRY_SECONDS, repr(error)
+            time.sleep(pause)
+    except Exception:
+        logging.exception("arrêt imprévu")
+    finally:
+        ended.set()
+
+
+def main() -> None:
+    """Watch."""
+    logging.basicConfig(format="%(asctime)s %(levelname)s: moniteur : %(message)s", level="INFO")
+    node, ended = Node(), threading.Event()
+    probe, readers, etcd = Probe(node), Readers(node), node.settings["etcd3"]
+    repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(readers))
+    health = Health(Etcd(etcd).call, probe, readers, repair)
+    jobs = (probe.turn, readers.turn, health.turn, Archive(probe).turn)
+    for turn in (*jobs, lambda: repair.turn(health.keys)):
+        threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()
+    ended.wait()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,81 @@
+"""What the monitor knows, for the standby and `invoke status` in etcd, and for Prometheus."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from succession.keys import Keys, LeasedKey, read
+
+if TYPE_CHECKING:
+    from monitor.probe import Probe
+    from monitor.readers import Readers
+    from monitor.repair import Repair
+
+PERIOD_SECONDS = 1.0
+# Served by docker/patroni/api.py.
+METRICS = Path("/run/patroni/metrics")
+
+
+class Health:
+    """Touches no disk and no PostgreSQL: it must go on when they are blocked."""
+
+    def __init__(
+        self, call: Callable[..., Any], probe: Probe, readers: Readers, repair: Repair
+    ) -> None:
+        self.call, self.probe, self.readers, self.repair = call, probe, readers, repair
+        self.node = probe.node
+        self.keys = Keys(self.node.prefix, [])
+        self._key = LeasedKey(call, f"{self.node.prefix}health/{self.node.name}")
+        self._passes, self._failing = 0, 0.0
+        self._said: dict[str, Any] = {}
+
+    def turn(self) -> float:
+        """Read etcd and write there; return the seconds until the next time."""
+        self.keys = read(self.call, self.node.prefix)
+        self.readers.synchronous = self.node.name in self.keys.heirs
+        now = {
+            "stalled": self._stalled(),
+            "checksum_failures": self.probe.checksum_failures,
+            "repair": self.repair.doing,
+            "repair_blocked": self.repair.blocked,
+        }
+        self._key.keep(json.dumps(now))
+        METRICS.with_suffix(".new").write_text(self._metrics(now))
+        METRICS.with_suffix(".new").replace(METRICS)
+        for name, title in (
+            ("stalled", "primaire bloqué"),
+            ("repair_blocked", "pas de réparation"),
+        ):
+            if now[name] and now[name] != self._said.get(name):
+                logging.warning("%s : %s", title, now[name])
+        self._said = now
+        return PERIOD_SECONDS
+
+    def _stalled(self) -> str:
+        """Return where the probe of a primary has failed for too long; until it passes again."""
+        passes, self._passes = self._passes, self.probe.passes
+        leads = self.keys.primary == self.node.name and self.probe.served
+        if passes != self._passes or not (leads or self._said.get("stalled")):
+            self._failing = 0.0
+            return ""
+        # In turns: time that the whole pod was frozen for does not count.
+        self._failing += PERIOD_SECONDS
+        if self._failing < self.keys.long_patience:
+            return ""
+        return self._said.get("stalled") or self.probe.step
+
+    def _metrics(self, own: dict[str, Any]) -> str:
+        """Of a stall, every node speaks: the stalled one may not answer Prometheus."""
+        stalled = (
+            f'citadelle_primary_stalled{{node="{node}"}} '
+            f"{int(bool(self.keys.json(f'health/{node}').get('stalled')))}\n"
+            for node in self.node.settings["etcd3"]["members"]
+        )
+        return (
+            f"citadelle_checksum_failures {own['checksum_failures']}\n"
+            f"citadelle_repair_blocked {int(bool(own['repair_blocked']))}\n{''.join(stalled)}"
+        )

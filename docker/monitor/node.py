@@ -1,0 +1,95 @@
+"""This node: its settings, and the ways to its PostgreSQL and to Patroni."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import ssl
+import subprocess
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import yaml
+from psycopg.rows import DictRow, dict_row
+
+CONFIGURATION = Path("/etc/citadelle/patroni.yml")
+PGDATA = Path("/var/lib/citadelle/pgdata")
+Connection = psycopg.Connection[DictRow]
+# By this name docker/announce/probe.c leaves the login out of the log.
+NAME = "citadelle-monitor"
+OPTIONS = (
+    "-c search_path=pg_catalog -c synchronous_commit=local -c event_triggers=off"
+    " -c log_disconnections=off -c pgaudit.log=ddl,role"
+)
+ANSWER_SECONDS = 10
+
+
+class Node:
+    """As patroni.yml describes it now: `invoke rotate` changes its passwords."""
+
+    def __init__(self) -> None:
+        self.settings = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))
+        self.name: str = self.settings["name"]
+        self.prefix = f"{self.settings['namespace']}{self.settings['scope']}/"
+        postgresql, ctl = self.settings["postgresql"], self.settings["ctl"]
+        self.archives: bool = postgresql["parameters"]["archive_mode"] == "on"
+        self._port = postgresql["listen"].rpartition(":")[2]
+        self._accounts = postgresql["authentication"]
+        self._tls = ssl.create_default_context(cafile=ctl["cacert"])
+        self._tls.load_cert_chain(ctl["certfile"], ctl["keyfile"])
+
+    def connect(self, seconds: int = ANSWER_SECONDS) -> Connection:
+        """Log in to the local PostgreSQL."""
+        return Connection.connect(
+            host="/run/postgresql",
+            port=self._port,
+            user=self._accounts["superuser"]["username"],
+            dbname="postgres",
+            application_name=NAME,
+            options=OPTIONS,
+            connect_timeout=seconds,
+            autocommit=True,
+            row_factory=dict_row,
+        )
+
+    def identify(self, primary: str) -> DictRow:
+        """Return the primary's IDENTIFY_SYSTEM, over the connection that a copy would take."""
+        account = dict(self._accounts["replication"])
+        with Connection.connect(
+            host=primary,
+            port=self._port,
+            user=account.pop("username"),
+            replication="true",
+            client_encoding="utf8",
+            connect_timeout=ANSWER_SECONDS,
+            tcp_user_timeout=1000 * ANSWER_SECONDS,
+            autocommit=True,
+            row_factory=dict_row,
+            **account,
+        ) as connection:
+            return connection.execute("IDENTIFY_SYSTEM").fetchall()[0]
+
+    def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
+        """Return the status of a GET to Patroni, or of an ``order``."""
+        rest = self.settings["restapi"]
+        port = int(rest["listen"].rpartition(":")[2])
+        way = http.client.HTTPSConnection(host, port, timeout=ANSWER_SECONDS, context=self._tls)
+        with closing(way):
+            if order is None:
+                way.request("GET", path)
+            else:
+                login = "{username}:{password}".format(**rest["authentication"]).encode()
+                headers = {"Authorization": f"Basic {base64.b64encode(login).decode()}"}
+                way.request("POST", path, json.dumps(order), headers)
+            return way.getresponse().status
+
+
+def control_data() -> dict[str, str]:
+    """Return what pg_controldata says; nothing when the file is absent or damaged."""
+    argv = ["pg_controldata", str(PGDATA)]
+    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+    rows = (line.partition(":") for line in done.stdout.splitlines())
+    return {} if done.stderr else {name: value.strip() for name, _, value in rows}

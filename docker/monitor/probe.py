@@ -1,0 +1,90 @@
+"""Whether a client could connect and commit here. It writes no WAL on an idle cluster."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import re
+import tempfile
+import time
+from typing import IO
+
+import psycopg
+from psycopg.rows import DictRow
+from succession.others import PROBE_PASSED
+
+from monitor.node import PGDATA, Connection, Node
+
+PERIOD_SECONDS = 2.0
+# A slow login is still one: the patience of .env judges it, not a time-out.
+LOGIN_SECONDS = 1800
+# Refusals of a server that is full: the standby would soon be as full.
+BUSY = re.compile("too many clients|connection slots|out of (shared )?memory")
+# Beyond wal_sender_timeout (patroni.yml), after which a working walsender drops a silent standby.
+WALSENDER_SECONDS = 12
+STATE = """
+SELECT pg_is_in_recovery() AS standby,
+    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()
+        ELSE pg_current_wal_flush_lsn() END AS flushed,
+    ARRAY(SELECT DISTINCT lower(wait_event) FROM pg_stat_get_activity(NULL)
+        WHERE backend_type = 'client backend' AND wait_event IS NOT NULL) AS waits,
+    (SELECT min(reply_time) FROM pg_stat_get_wal_senders() WHERE sync_state = 'sync') AS reply,
+    (SELECT coalesce(sum(pg_stat_get_db_checksum_failures(oid)), 0)::bigint
+        FROM (SELECT oid FROM pg_database UNION ALL SELECT 0::oid) AS d) AS checksum_failures
+"""
+COMMIT = "SELECT pg_logical_emit_message(true, 'citadelle', '')"
+
+
+class Probe:
+    """Run in a thread of its own, which a disk may block for ever; ``step`` says where it is."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.step = node, ""
+        self.passes = self.checksum_failures = 0
+        self.served = False  # as a primary, at the last pass
+        self._last: DictRow = {}
+        self._replied = time.monotonic()
+        self._file: IO[bytes] | None = None
+
+    def turn(self) -> float:
+        """Try once; return the seconds until the next try."""
+        try:
+            self._try()
+        except (OSError, http.client.HTTPException, psycopg.Error) as error:
+            if not BUSY.search(str(error)):
+                return PERIOD_SECONDS
+        self.passes += 1
+        PROBE_PASSED.touch()
+        return PERIOD_SECONDS
+
+    def _try(self) -> None:
+        self.step = "PostgreSQL n'accepte plus de connexion"
+        with self.node.connect(LOGIN_SECONDS) as connection:
+            last, self._last = self._last, connection.execute(STATE).fetchall()[0]
+            self.checksum_failures = self._last["checksum_failures"]
+            if self._last["flushed"] == last.get("flushed"):
+                self._write(connection)
+        if not self._last["standby"]:
+            self._replicate(last)
+            self.step = "sa passerelle ne répond plus"
+            self.node.ask(self.node.name, "/liveness")
+        self.served = not self._last["standby"]
+
+    def _write(self, connection: Connection) -> None:
+        """No WAL was flushed lately: because nobody writes, or because nobody can."""
+        self.step = "son disque n'écrit plus"
+        # Without a name, so in no backup; kept, so that no metadata are written, as for WAL.
+        self._file = self._file or tempfile.TemporaryFile(dir=PGDATA)  # noqa: SIM115
+        os.pwrite(self._file.fileno(), b"\0", 0)
+        os.fdatasync(self._file.fileno())
+        if not self._last["standby"] and any(w.startswith("wal") for w in self._last["waits"]):
+            self.step = "son WAL ne s'écrit plus"
+            connection.execute(COMMIT)
+
+    def _replicate(self, last: DictRow) -> None:
+        self.step = "son walsender est bloqué"
+        reply = self._last["reply"]
+        if reply is None or reply != last.get("reply") or "syncrep" not in self._last["waits"]:
+            self._replied = time.monotonic()
+        if time.monotonic() > self._replied + WALSENDER_SECONDS:
+            raise TimeoutError

@@ -1,0 +1,84 @@
+"""A standby's replay: how it goes, and the readers who must stop holding it back."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import time
+from pathlib import Path
+
+import psycopg
+from psycopg.rows import DictRow
+from succession.others import WAL_RECEIVED, touched_within
+
+from monitor.node import PGDATA, Connection, Node
+
+PERIOD_SECONDS, IDLE_SECONDS = 0.25, 2.0
+# What a reader may leave the synchronous standby to replay before its promotion.
+BACKLOG_BYTES = 256 * 2**20
+# Touched by `invoke switchover`.
+SWITCHOVER, SWITCHOVER_SECONDS = Path("/run/patroni/switchover"), 15
+REPLAY = """
+SELECT s.pid, s.wait_event_type = 'Lock' AS locked, pg_is_wal_replay_paused() AS paused,
+    s.wait_event_type IN ('Lock', 'BufferPin') OR s.wait_event LIKE 'RecoveryConflict%' AS held,
+    CASE WHEN r.status = 'streaming' THEN r.pid END AS receiver, r.flushed_lsn AS received,
+    pg_last_wal_replay_lsn() AS replayed,
+    coalesce(r.flushed_lsn - pg_last_wal_replay_lsn(), 0) AS backlog
+FROM pg_stat_get_activity(NULL) AS s, pg_stat_get_wal_receiver() AS r
+WHERE s.backend_type = 'startup'
+"""
+# Only for a lock does PostgreSQL say whom replay waits for; a short query frees it by itself.
+END = """
+SELECT pid, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL)
+WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_recovery()
+    AND CASE WHEN %(locked)s THEN pid = ANY (pg_blocking_pids(%(pid)s))
+        ELSE xact_start < now() - interval '0.5 s' END
+"""
+
+
+class Readers:
+    """Run in a thread of its own; ``synchronous`` is told to it."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.synchronous = node, False
+        self._connection: Connection | None = None
+        self._replay: DictRow = {}
+        self._seen = 0.0
+
+    @property
+    def replay(self) -> DictRow:
+        """The last row of REPLAY; empty on a primary, or when PostgreSQL no longer answers."""
+        return self._replay if time.monotonic() < self._seen + 5 * IDLE_SECONDS else {}
+
+    def turn(self) -> float:
+        """Look once; return the seconds until the next look."""
+        try:
+            self._connection = self._connection or self.node.connect()
+            self._look(self._connection)
+        except (psycopg.Error, ProcessLookupError):  # PostgreSQL starts, stops or is promoted
+            if self._connection:
+                self._connection.close()
+            self._connection, self._replay = None, {}
+        return PERIOD_SECONDS if self._replay else IDLE_SECONDS
+
+    def _look(self, connection: Connection) -> None:
+        row = connection.execute(REPLAY).fetchone() or {}
+        if row.get("received") not in (None, self._replay.get("received")):
+            WAL_RECEIVED.touch()
+        self._replay, self._seen = row, time.monotonic()
+        if row.get("held") and (why := self._urgency(row)):
+            for ended in connection.execute(END, row):
+                logging.info("session %s arrêtée, qui retenait le rejeu : %s", ended["pid"], why)
+            # Only wakes it: it sleeps up to a second between two looks at a conflict (standby.c).
+            os.kill(row["pid"], signal.SIGUSR1)
+
+    def _urgency(self, row: DictRow) -> str:
+        if (PGDATA / "promote").exists() or touched_within(SWITCHOVER, SWITCHOVER_SECONDS):
+            return "promotion en cours"
+        # Until replay goes on, it follows no other primary either.
+        if not row["receiver"]:
+            return "le primaire est perdu"
+        if self.synchronous and row["backlog"] > BACKLOG_BYTES:
+            return "trop de WAL à rejouer pour un réplica synchrone"
+        return ""

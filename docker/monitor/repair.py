@@ -1,0 +1,131 @@
+"""A replica that does not follow: missing WAL first, then a restart, a new copy last."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from succession.keys import Keys, encoded, read
+
+if TYPE_CHECKING:
+    from monitor.replica import Replica
+
+PERIOD_SECONDS = 2.0
+# Without any progress: before the archive is read, and before each further step.
+FETCH_SECONDS, STUCK_SECONDS = 8, 40
+RESTART, DELTA, FULL = "redémarrage", "restauration delta", "copie du primaire"
+# Long work that begins again more often than this fails each time.
+MOST_WORKERS = 6
+COPIES_A_DAY, DAY_SECONDS = 4, 86400
+# Until Patroni says in etcd that it copies.
+CLAIM_SECONDS = 60
+COPYING = "creating replica"
+
+
+class Repair:
+    """``doing`` and ``blocked`` say, in French, what is under way and why nothing more is."""
+
+    def __init__(self, name: str, prefix: str, call: Callable[..., Any], replica: Replica) -> None:
+        self.name, self.prefix, self.call, self.replica = name, prefix, call, replica
+        self.doing = self.blocked = ""
+        self._tried: list[str] = []
+        self._marks: set[str] = set()
+        self._workers: set[int] = set()
+        # Counted in turns: time that this process was frozen for is not time without progress.
+        self._stuck = 0.0
+
+    def turn(self, keys: Keys) -> float:
+        """Look once; return the seconds until the next look."""
+        if self.replica.follows() or keys.primary == self.name:
+            self._end()
+        elif not (timeline := self._timeline(keys)):
+            self._stuck = 0.0
+            self.replica.fetch(0)
+        else:
+            self._stuck = 0.0 if self._advances(keys) else self._stuck + PERIOD_SECONDS
+            if self._stuck >= FETCH_SECONDS:
+                self.doing = self.doing or "recherche du WAL manquant"
+            # Never who may be promoted: it would wait for the repository.
+            self.replica.fetch(timeline if self.doing and self.name not in keys.heirs else 0)
+            if self._stuck >= STUCK_SECONDS:
+                self._stuck = 0.0
+                self.blocked = self._next_step(keys.primary)
+        return PERIOD_SECONDS
+
+    def _end(self) -> None:
+        self.replica.repaired()
+        self.doing = self.blocked = ""
+        self._tried, self._marks, self._workers, self._stuck = [], set(), set(), 0.0
+
+    def _timeline(self, keys: Keys) -> int:
+        """Return the timeline of another node that serves as the primary; 0 without one."""
+        member = keys.json(f"members/{keys.primary}")
+        serves = (member.get("role"), member.get("state")) == ("primary", "running")
+        # pg_rewind waits for that checkpoint.
+        ready = member.get("checkpoint_after_promote", True) and not keys.stalled
+        wanted = keys.primary != self.name and not keys.json("config").get("pause")
+        return int(member.get("timeline") or 0) if serves and ready and wanted else 0
+
+    def _advances(self, keys: Keys) -> bool:
+        marks, workers = self.replica.activity()
+        new = marks - self._marks
+        self._marks |= marks
+        self._workers |= workers
+        working = workers and len(self._workers) <= MOST_WORKERS
+        return bool(new or working or self.name in _copying(keys))
+
+    def _next_step(self, primary: str) -> str:
+        """Take it, or return why not."""
+        steps = (RESTART, DELTA, FULL) if self.replica.archives else (RESTART, FULL)
+        step = next((step for step in steps if step not in self._tried), "")
+        if not step:
+            return "une nouvelle copie n'y a rien changé"
+        if obstacle := self.replica.obstacle(primary):
+            return obstacle
+        keys = read(self.call, self.prefix, certain=True)
+        if keys.primary != primary or not self._timeline(keys):
+            return ""
+        if step == RESTART:
+            self.replica.kill()
+        elif obstacle := self._copy(keys, step):
+            return obstacle
+        logging.info("réparation : %s", step)
+        self.doing, self._marks, self._workers = step, set(), set()
+        self._tried.append(step)
+        return ""
+
+    def _copy(self, keys: Keys, step: str) -> str:
+        made = keys.json(f"copies/{self.name}").get("times", [])
+        made = [moment for moment in made if moment > time.time() - DAY_SECONDS]
+        if self.name in keys.heirs:
+            return "il est encore le réplica synchrone"
+        if keys.json(f"health/{keys.primary}").get("checksum_failures"):
+            return f"{keys.primary} a des pages abîmées, peut-être intactes ici"
+        if len(made) >= COPIES_A_DAY:
+            return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
+        if _copying(keys) or not self._claim(keys, [*made, time.time()]):
+            return "un autre nœud se recopie d'abord"
+        return "" if self.replica.copy(delta=step == DELTA) else "Patroni refuse de le recopier"
+
+    def _claim(self, keys: Keys, times: list[float]) -> bool:
+        """Take the turn and count the copy, unless another has it or the roles have changed."""
+        if keys.text("copying") not in ("", self.name):
+            return False
+        lease = self.call("/lease/grant", {"TTL": CLAIM_SECONDS})["ID"]
+        turn = {"key": keys.key("copying"), "value": encoded(self.name), "lease": lease}
+        count = {
+            "key": keys.key(f"copies/{self.name}"),
+            "value": encoded(json.dumps({"times": times})),
+        }
+        body = {
+            "compare": keys.unchanged("copying", "leader", "sync"),
+            "success": [{"request_put": turn}, {"request_put": count}],
+        }
+        return bool(self.call("/kv/txn", body).get("succeeded"))
+
+
+def _copying(keys: Keys) -> list[str]:
+    return [node for node, row in keys.below("members/").items() if row.get("state") == COPYING]

@@ -1,0 +1,138 @@
+"""What a repair sees of the local replica, and what it can do to it."""
+
+from __future__ import annotations
+
+import http.client
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+import psycopg
+from psycopg.rows import DictRow
+
+from monitor.node import PGDATA, Node, control_data
+from monitor.readers import Readers
+
+# Read by the scripts `fetch-wal` and `delta-restore`.
+FETCH, DELTA, COPIES = (Path("/run/patroni", name) for name in ("fetch-wal", "delta", "copies"))
+# A record that has partly arrived is not replayed yet.
+PARTIAL_BYTES = 16 * 2**20
+# A program that fails as it starts is no work in progress.
+WORK_SECONDS = 5
+FREE_BYTES = 2**30
+
+
+def _position(text: str) -> int:
+    high, _, low = text.partition("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def unique_data(local: dict[str, str], primary: DictRow) -> str:
+    """Return why these data may hold what the primary never had; empty when they do not.
+
+    An earlier timeline does not: who is promoted has every acknowledged write, and a forced
+    promotion keeps the others from starting (docker/patroni/etcd3.py).
+    """
+    if not local:
+        return ""
+    if local["Database system identifier"] != primary["systemid"]:
+        return "ses données sont celles d'un autre cluster"
+    ends = (
+        ("Latest checkpoint's TimeLineID", "Latest checkpoint location"),
+        ("Min recovery ending loc's timeline", "Minimum recovery ending location"),
+    )
+    end = max((int(local[timeline]), _position(local[position])) for timeline, position in ends)
+    ahead = end > (int(primary["timeline"]), _position(primary["xlogpos"]))
+    return "ses données sont en avance sur celles du primaire" if ahead else ""
+
+
+def _processes() -> Iterator[tuple[psutil.Process, str]]:
+    for process in psutil.process_iter(["name", "cmdline", "status", "create_time"]):
+        yield process, " ".join(process.info["cmdline"] or ()).strip()
+
+
+class Replica:
+    """The local PostgreSQL, whatever its state."""
+
+    def __init__(self, readers: Readers) -> None:
+        self.readers, self.archives = readers, readers.node.archives
+        self._last: DictRow = {}
+
+    def follows(self) -> bool:
+        """Tell whether it streams and replays; a walreceiver that fails lasts no two looks."""
+        last, now = self._last, self.readers.replay
+        self._last = now
+        if now.get("paused"):  # by the superuser
+            return True
+        if not now.get("receiver") or now["receiver"] != last.get("receiver"):
+            return False
+        waits = now["backlog"] <= PARTIAL_BYTES or now["held"]
+        return bool(waits or now["replayed"] != last["replayed"])
+
+    def activity(self) -> tuple[set[str], set[int]]:
+        """Return marks, of which a new one is progress; and the processes at long work."""
+        unarchived = len(list(PGDATA.glob("pg_wal/archive_status/*.ready")))
+        marks, workers = {f"{self._last.get('replayed')} {unarchived}"}, set()
+        for process, title in _processes():
+            # « postgres: NAME: startup », then « recovering SEGMENT » once files are synced.
+            startup = title.split()[2:3] == ["startup"] and title.startswith("postgres: ")
+            marks |= {title} if startup else set()
+            status = process.info["status"]
+            active = status in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
+            works = startup and (title.endswith("startup") or (active and "recovering" in title))
+            works |= process.info["name"] == "pg_rewind" or "/postgres --single " in title
+            lasts = time.time() > process.info["create_time"] + WORK_SECONDS
+            if works and lasts and status != psutil.STATUS_STOPPED:
+                workers.add(process.pid)
+        return marks, workers
+
+    def fetch(self, timeline: int) -> None:
+        """Let PostgreSQL read the archive up to this timeline; 0: not at all."""
+        if timeline and self.archives:
+            FETCH.with_suffix(".new").write_text(f"{timeline}\n")
+            FETCH.with_suffix(".new").replace(FETCH)
+        else:
+            FETCH.unlink(missing_ok=True)
+
+    def repaired(self) -> None:
+        """Forget what was tried."""
+        for path in (FETCH, DELTA, COPIES):
+            path.unlink(missing_ok=True)
+
+    def obstacle(self, primary: str) -> str:
+        """Return why neither a restart nor a copy would help, or may be made, in French."""
+        try:
+            source = Node().identify(primary)
+        except psycopg.Error as error:
+            return f"il ne joint pas {primary} ({' '.join(str(error).split())[-120:]})"
+        try:
+            with tempfile.TemporaryFile(dir=PGDATA):
+                if shutil.disk_usage(PGDATA).free < FREE_BYTES:
+                    return "son disque est plein"
+        except OSError as error:
+            return f"son disque n'écrit plus ({error.strerror})"
+        # launch.py adds the parameters of patroni.yml; nothing of the data is read.
+        argv = ["postgres", "-C", "port", "-D", "/run/patroni"]
+        argv += ["--config-file=/etc/citadelle/postgresql.base.conf"]
+        if subprocess.run(argv, stdout=subprocess.DEVNULL, check=False).returncode:
+            return "PostgreSQL refuse ses réglages (PG_SETTINGS)"
+        return unique_data(control_data(), source)
+
+    def kill(self) -> None:
+        """End PostgreSQL, frozen or not: Patroni starts it again."""
+        for process, _ in _processes():
+            if process.info["name"].startswith("postgres"):
+                with suppress(psutil.NoSuchProcess):
+                    process.kill()
+
+    def copy(self, *, delta: bool) -> bool:
+        """Have Patroni replace the data; it refuses on the leader, and without one."""
+        if delta:
+            DELTA.touch()
+        order = {"force": True, "from_leader": not delta}
+        return Node().ask("localhost", "/reinitialize", order) == http.client.OK

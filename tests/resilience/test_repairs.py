@@ -1,0 +1,157 @@
+"""When a person is needed: the cause is named, and the command that is named mends it."""
+
+import base64
+from datetime import UTC, datetime
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import dcs, engine, etcd
+from citadelle.operate import backups, etcd_member, volumes
+from citadelle.prove.chaos import containers, processes
+from citadelle.prove.chaos.catalogue import named
+from citadelle.prove.mixed import verdict
+from tests.resilience._scene import until
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+def alone(scene):
+    """Have the primary go on without any replica."""
+    until(lambda: scene.sql(scene.remote, "SELECT to_regclass('public.kept')"), "Table répliquée")
+    containers.kill(scene, scene.standby, scene.remote)
+    scene.write("INSERT INTO kept VALUES (2)")
+
+
+@pytest.mark.parametrize("power_cut", [False, True])
+def test_data_of_every_etcd_lost(scene, power_cut):
+    """The replicas lack a row, and are there first."""
+    cluster = scene.cluster
+    alone(scene)
+    containers.kill(scene, *cluster.etcd, *[scene.primary] * power_cut)
+    for node in cluster.etcd:
+        etcd_member.wipe(cluster, node)
+    engine.docker("start", *map(scene.container, (*cluster.etcd, scene.standby, scene.remote)))
+    scene.wait_problem("etcd a perdu ses données")
+
+    scene.task("up")
+
+    assert (scene.status()["leader"], scene.rows()) == (scene.primary, [1, 2])
+
+
+def test_etcd_at_its_quota(scene):
+    """Others' keys are deleted only once that is confirmed; the primary stays."""
+    client, value = etcd.as_root(scene.cluster), base64.b64encode(bytes(2**20)).decode()
+    with pytest.raises(etcd.EtcdError, match="space exceeded"):
+        [client.call("/kv/put", etcd.key_of(f"/other/{n}") | {"value": value}) for n in range(99)]
+    scene.wait_problem("NOSPACE")
+
+    assert "ne répond pas" not in scene.task("status", code=1)
+    assert "invoke etcd.repair" in scene.task("switchover", "--plan", code=2)
+    assert "/other/0" in scene.task("etcd.repair", stdin="non\n", code=2)
+    assert client.call("/kv/range", etcd.key_of("/other/0"))["count"] == "1"
+    scene.task("etcd.repair", "--yes")
+    assert scene.status()["leader"] == scene.primary
+
+
+def test_etcd_members_rebuilt(scene):
+    """One, even the leader, but not without a majority of others; then all."""
+    containers.kill(scene, scene.etcd_followers[0])
+    assert "majorité" in scene.task("node.rebuild", scene.etcd_leader, "--yes", code=2)
+    containers.revive(scene)
+    scene.wait_healthy()
+
+    scene.task("node.rebuild", scene.etcd_leader, "--yes")
+    scene.task("etcd.repair", "--reset", "--yes")
+
+    assert (scene.status()["leader"], scene.rows()) == (scene.primary, [1])
+
+
+def test_forced_promotion(scene):
+    """Row 2 comes from the archive; row 3 is lost, but stays on the old primary until asked."""
+    assert "tient le verrou" in scene.task("failover", "--plan", code=2)
+    alone(scene)
+    backups.flush(scene.cluster)
+    processes.each(scene.container(scene.primary), "^postgres: .* archiver", "kill", "-STOP")
+    scene.write("INSERT INTO kept VALUES (3)")
+    containers.kill(scene, scene.primary)
+    digest = f"cat {volumes.PGDATA}/global/pg_control {volumes.PGDATA}/pg_wal/0* | cksum"
+    before = volumes.within(scene.cluster, scene.primary, digest)
+    engine.docker("start", *map(scene.container, (scene.standby, scene.remote)))
+    scene.wait_problem("personne n'est promu")
+    until(lambda: [m["state"] for m in scene.status()["members"]] == ["running"] * 2, "Survivants")
+
+    assert "invoke failover" in scene.task("doctor", code=2)
+    assert "invoke failover" in scene.task("dr.promote", "--plan", code=1)
+    sentence = scene.task("failover", "--plan").split('"')[1]
+    scene.task("failover", "--confirm", "oui", code=2)
+    scene.task("failover", "--confirm", sentence)
+    assert scene.rows() == [1, 2]
+
+    since = datetime.now(UTC)
+    containers.revive(scene)
+    until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
+    assert volumes.within(scene.cluster, scene.primary, digest) == before
+    assert "seule copie" in scene.task("node.rebuild", scene.primary, "--yes")
+    scene.wait_healthy()
+    if scene.status()["leader"] == scene.remote:
+        scene.task("switchover")
+
+
+def test_damaged_page_on_the_standby(scene):
+    """Met by a reader."""
+    node, read = scene.standby, "SELECT n FROM public.kept"
+    path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
+    assert verdict.replication(scene.cluster) == []
+    containers.stop(scene, node)
+    damage = f"echo abîmé | dd of={volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    volumes.within(scene.cluster, node, damage)
+    containers.revive(scene)
+    scene.wait_healthy()
+    with pytest.raises(CitadelleError, match="invalid page"):
+        scene.sql(node, read)
+    scene.wait_problem(f"{node} a des pages abîmées")
+
+    assert "aucun nœud" in scene.task("status", code=1)
+    assert f"invoke node.rebuild {node}" in scene.task("doctor")
+    assert "pages abîmées" in scene.task("switchover", code=2)
+    scene.wait_alert("PagesAbimees")
+    assert "est le primaire" in scene.task("node.rebuild", scene.primary, "--yes", code=2)
+    scene.task("node.rebuild", node, stdin=f"{node}\n")
+    assert scene.sql(node, read) == "1"
+
+
+def test_replica_that_cannot_start(scene):
+    """The audit goes on without it; a delta restore mends it, and keeps files that are whole."""
+    since, (fault,) = datetime.now(UTC), named("replica-abime")
+    fault.inject(scene)
+    fault.restore(scene)
+
+    assert "inconnu" in scene.task("audit", code=1)
+    scene.wait_healthy()
+    assert "replica has been created using delta" in scene.log(scene.standby, since)
+
+
+def test_missing_wal_without_the_repository(scene):
+    """The copy then comes from the primary."""
+    since, (fault,) = datetime.now(UTC), named("wal-recycle")
+    fault.inject(scene)
+    containers.kill(scene, "backup1")
+    engine.docker("start", scene.container(scene.standby))
+
+    until(lambda: scene.standby in dcs.read(scene.cluster).complete, "Réplica synchrone")
+    assert "replica has been created using basebackup" in scene.log(scene.standby, since)
+
+
+def test_wal_that_the_lost_primary_never_archived(scene):
+    """Its successor archives it, and was promoted without waiting for a frozen repository."""
+    known = verdict.gaps(scene.cluster)
+    containers.pause(scene, "backup1")
+    for n in (2, 3, 4):
+        scene.sql(scene.primary, "SELECT pg_switch_wal()")
+        scene.write(f"INSERT INTO kept VALUES ({n})")  # noqa: S608  # a number
+    containers.kill(scene, *containers.pod(scene.primary))
+    assert scene.rows() == [1, 2, 3, 4]
+    engine.docker("unpause", scene.container("backup1"))
+
+    until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")

@@ -1,0 +1,71 @@
+"""Who gets sessions, and who keeps them, when replay is held back."""
+
+from contextlib import contextmanager
+
+import psycopg
+import pytest
+
+from citadelle.clients import connect, dcs
+from citadelle.clients.haproxy import Routing, reads_from
+from citadelle.prove.chaos import containers, faults_stalls, processes
+from tests.resilience._scene import until
+
+pytestmark = pytest.mark.disruptive
+WAL = "SELECT pg_logical_emit_message(true, 'essai', repeat('x', 40 << 20))"
+
+
+@contextmanager
+def replay_frozen(scene):
+    """On the synchronous standby."""
+    startup = scene.container(scene.standby), "^postgres: .*: startup "
+    processes.each(*startup, "kill", "-STOP")
+    try:
+        yield
+    finally:
+        processes.each(*startup, "kill", "-CONT", needed=False)
+
+
+def wait_drained(scene):
+    """Until no load balancer sends it a new session."""
+    until(lambda: not reads_from(Routing(scene.cluster).routes(), scene.standby), "Réplica écarté")
+
+
+def test_lagging_replica_keeps_its_sessions(scene):
+    """And gets no new one."""
+    here = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rapport'"
+    named = connect.parameters(scene.cluster, "ro") | {"application_name": "rapport"}
+    with psycopg.connect(**named) as report, replay_frozen(scene):
+        assert scene.sql(scene.standby, here) == "1"
+        scene.sql(scene.primary, WAL)
+        wait_drained(scene)
+
+        # Longer than `fall` checks.
+        report.execute("SELECT pg_sleep(12)")
+        with psycopg.connect(**named):
+            assert (scene.sql(scene.standby, here), scene.sql(scene.remote, here)) == ("1", "1")
+
+
+def test_no_client_reaches_a_node_in_recovery(scene):
+    """It holds the lock, and Patroni answers 200, before its promotion has ended."""
+    with replay_frozen(scene):
+        containers.kill(scene, *containers.pod(scene.primary))
+        until(lambda: dcs.read(scene.cluster).texts.get("leader") == scene.standby, "Verrou pris")
+        # Several health checks.
+        scene.sql(scene.standby, "SELECT pg_sleep(4)")
+
+        with pytest.raises(psycopg.OperationalError):
+            connect.connection(scene.cluster, "rw").close()
+    assert scene.rows() == [1]
+
+
+def test_reader_does_not_prevent_a_switchover(scene):
+    """`--plan` leaves it alone."""
+    faults_stalls.hold_replay(scene)
+    scene.sql(scene.primary, WAL)
+    wait_drained(scene)
+    until(lambda: any((m["lag_seconds"] or 0) > 5 for m in scene.status()["members"]), "Retard")
+
+    assert "en retard" in scene.task("switchover", "--plan", code=2)
+    scene.task("switchover")
+
+    assert scene.status()["leader"] == scene.standby

@@ -1,0 +1,74 @@
+"""Stalls that the catalogue does not play: a file system that is really frozen, a walsender."""
+
+import os
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from citadelle.clients import engine
+from citadelle.prove.chaos import containers, processes, report, run
+from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault
+from tests.resilience._scene import Scene
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+def host(*argv):
+    """Run a command on this machine."""
+    subprocess.run(argv, check=True)
+
+
+def play(scene, name, inject, restore, **expected):
+    """Under the ledger's writes."""
+    fault = Fault(name, name, name, inject, restore, "", 30, REBUILD_SECONDS, **expected)
+    outcome = run.once(fault, scene, run.instruments(scene.cluster))
+    report.show([outcome])
+    assert outcome.failures() == []
+
+
+@contextmanager
+def on_a_loop_device(scene, node, folder):
+    """Move a node's data to a file system of its own, and back; yield where it is mounted."""
+    volume = engine.inspect("volume", f"{scene.cluster.name}_data-{node}")[0]["Mountpoint"]
+    disk, place = folder / "disk", folder / "mounted"
+    place.mkdir()
+    containers.stop(scene, node)
+    host("mkfs.ext4", "-q", "-d", volume, disk, "16G")
+    host("mount", "-o", "loop", disk, place)
+    host("mount", "--bind", place, volume)
+    try:
+        containers.revive(scene)
+        yield place
+    finally:
+        containers.stop(scene, node)
+        host("umount", volume)
+        host("find", f"{volume}/pgdata", "-mindepth", "1", "-delete")
+        host("cp", "-a", place / "pgdata", volume)
+        host("umount", place)
+        disk.unlink()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mount et fsfreeze demandent root")
+def test_frozen_disk(scene, tmp_path):
+    """A standby's costs the primary nothing; a primary's costs it its place, with an alert."""
+    with on_a_loop_device(scene, scene.standby, tmp_path) as place:
+        freeze = (lambda _: host("fsfreeze", "-f", place), lambda _: host("fsfreeze", "-u", place))
+        play(Scene(scene.cluster), "disque du réplica", *freeze, promotes=False)
+        scene.task("switchover")
+        play(Scene(scene.cluster), "disque du primaire", *freeze, promotes=True, succeeded=True)
+        scene.wait_alert("PrimaireBloque")
+
+
+def test_frozen_walsender(scene):
+    """No time-out of PostgreSQL ends that wait."""
+    senders = scene.container(scene.primary), "^postgres: .* walsender"
+
+    def freeze(_):
+        processes.each(*senders, "kill", "-STOP")
+        scene.wait_promoted(scene.standby)
+
+    def thaw(_):
+        processes.each(*senders, "kill", "-CONT", needed=False)
+
+    play(scene, "walsender", freeze, thaw, promotes=True, succeeded=True)

@@ -1,0 +1,138 @@
+"""Which repair is tried when, and what must keep a replica's data from being replaced."""
+
+import itertools
+import time
+from types import SimpleNamespace
+
+import pytest
+from monitor import repair
+from succession.keys import read
+
+from tests.unit import image_files
+from tests.unit.succession_lab import CONFIG, PREFIX, SYNC, Etcd
+
+replica = image_files.load("monitor/replica.py", psutil=SimpleNamespace())
+PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
+
+
+class Stuck:
+    """pg3, which nothing mends."""
+
+    archives = True
+
+    def __init__(self, **keys):
+        self.etcd, self.done = Etcd(**{"members_pg1": PRIMARY, **keys}), []
+        self.repair = repair.Repair("pg3", PREFIX, self.etcd.call, self)
+        self.follows, self.repaired = lambda: False, lambda: None
+        self.activity, self.obstacle = lambda: ({"same"}, set()), lambda _: ""
+        self.kill = lambda: self.done.append("restart")
+
+    def fetch(self, timeline):
+        """Note the first time."""
+        if timeline and "fetch" not in self.done:
+            self.done.append("fetch")
+
+    def copy(self, *, delta):
+        """Patroni agrees."""
+        self.done.append("delta" if delta else "full")
+        return True
+
+    def wait(self):
+        """Return what was done in ten minutes."""
+        for _ in range(300):
+            self.repair.turn(read(self.etcd.call, PREFIX))
+        return self.done
+
+
+def test_each_step_once_then_a_person():
+    """The cheapest first."""
+    node = Stuck()
+
+    assert node.wait() == ["fetch", "restart", "delta", "full"]
+    assert node.repair.blocked
+
+
+def test_no_loop_across_restarts():
+    """Copies are counted in etcd."""
+    node = Stuck(copies_pg3={"times": [time.time() - 2 * repair.DAY_SECONDS] * 9})
+    for _ in range(5):
+        node.repair = repair.Repair("pg3", PREFIX, node.etcd.call, node)
+        node.wait()
+
+    assert node.done.count("delta") + node.done.count("full") == repair.COPIES_A_DAY
+
+
+@pytest.mark.parametrize(
+    ("keys", "done"),
+    [
+        ({"leader": ""}, []),
+        ({"leader": "pg3", "members_pg3": PRIMARY}, []),
+        ({"config": CONFIG | {"pause": True}}, []),
+        ({"members_pg1": PRIMARY | {"role": "replica"}}, []),
+        ({"members_pg1": PRIMARY | {"checkpoint_after_promote": False}}, []),
+        ({"health_pg1": {"stalled": "disque"}}, []),
+        ({"members_pg3": {"state": repair.COPYING}}, []),
+        ({"sync": SYNC | {"sync_standby": "pg3"}}, ["restart"]),
+        ({"health_pg1": {"checksum_failures": 1}}, ["fetch", "restart"]),
+        ({"members_pg2": {"state": repair.COPYING}}, ["fetch", "restart"]),
+        ({"copying": "pg2"}, ["fetch", "restart"]),
+    ],
+)
+def test_data_are_kept(keys, done):
+    """Without a sound primary, while it may be promoted, or while another node is copied."""
+    assert Stuck(**keys).wait() == done
+
+
+def test_primary_lost_at_the_last_moment():
+    """Between the last look and the claim."""
+    node = Stuck()
+
+    def call(path, body):
+        if path == "/lease/grant":
+            node.etcd.put("leader", "")
+        return node.etcd.call(path, body)
+
+    node.repair.call = call
+
+    assert node.wait() == ["fetch", "restart"]
+
+
+@pytest.mark.parametrize(
+    ("activity", "copied"),
+    [
+        (lambda n: ({f"segment {n}"}, set()), False),
+        (lambda _: (set(), {7}), False),
+        (lambda n: ({f"segment {n % 5}"}, {n // 5}), True),
+    ],
+    ids=["replay", "long pg_rewind", "crash loop"],
+)
+def test_only_progress_is_waited_for(activity, copied):
+    """However long it takes."""
+    node = Stuck()
+    node.activity = map(activity, itertools.count()).__next__
+
+    assert ("delta" in node.wait()) == copied
+
+
+@pytest.mark.parametrize(
+    ("identifier", "timeline", "position", "kept"),
+    [
+        ("1", "3", "0/FF000000", False),
+        ("1", "2", "9/0", False),
+        ("1", "3", "1/11", True),
+        ("1", "10", "0/1", True),
+        ("2", "1", "0/1", True),
+    ],
+)
+def test_data_that_the_primary_never_had(identifier, timeline, position, kept):
+    """Another cluster's, or further on."""
+    local = {
+        "Database system identifier": identifier,
+        "Latest checkpoint's TimeLineID": "1",
+        "Latest checkpoint location": "0/1",
+        "Min recovery ending loc's timeline": timeline,
+        "Minimum recovery ending location": position,
+    }
+    primary = {"systemid": "1", "timeline": 3, "xlogpos": "1/10"}
+
+    assert bool(replica.unique_data(local, primary)) == kept

@@ -1,0 +1,17 @@
+"""The soak's draw."""
+
+from itertools import islice
+
+from citadelle.prove.chaos import soak
+
+
+def drawn(seed, seconds=3600):
+    """One round at most."""
+    return [f.name for f in islice(soak.draw(soak.UNAIDED, seed, seconds), len(soak.UNAIDED))]
+
+
+def test_a_seed_gives_one_order_of_every_fault():
+    """And time ends it."""
+    assert drawn(1) == drawn(1) != drawn(2)
+    assert {*drawn(1)} == {fault.name for fault in soak.UNAIDED}
+    assert len(drawn(1, -1)) == 1

@@ -60,9 +60,9 @@ def read(cluster: Cluster) -> Keys:
     )
 
 
-def write(cluster: Cluster, seen: Keys, values: Mapping[str, str]) -> None:
+def write(client: Etcd, seen: Keys, values: Mapping[str, str]) -> None:
     """Write all at once; CitadelleError, and nothing, if the roles have changed since ``seen``."""
-    start = prefix(cluster.topology)
+    start = prefix(client.topology)
     same = [
         key_of(start + name) | {"target": "MOD", "mod_revision": seen.revisions.get(name, "0")}
         for name in ("leader", "sync")
@@ -71,7 +71,7 @@ def write(cluster: Cluster, seen: Keys, values: Mapping[str, str]) -> None:
         {"request_put": key_of(start + name) | {"value": base64.b64encode(text.encode()).decode()}}
         for name, text in values.items()
     ]
-    if not as_root(cluster).call("/kv/txn", {"compare": same, "success": puts}).get("succeeded"):
+    if not client.call("/kv/txn", {"compare": same, "success": puts}).get("succeeded"):
         raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
 
 

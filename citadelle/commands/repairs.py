@@ -29,6 +29,8 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
     def confirmed() -> None:
         if node in cluster.pg and dcs.QUARANTINE + node in dcs.read(cluster).texts:
             warn([f"{node} peut avoir la seule copie d'écritures acquittées."])
+        if node in cluster.pg and cluster.settings.synchronous_strict == "oui":
+            warn(["SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie."])
         if not yes:
             asked = f"Les données de {node} seront effacées. Tapez son nom : "
             shared.confirm(asked, node, "Rien n'a été touché.")
@@ -58,14 +60,22 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
     with operator(AGAIN), alone("etcd.repair"):
         cluster = current_cluster()
         if reset:
-            warning = "Le service sera coupé, et etcd effacé : quarantaines et pause comprises."
+            warning = "Le service sera coupé, et etcd effacé."
             lifecycle.report(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
         else:
             etcd_repair_.reclaim(cluster, foreign, Steps())
 
 
-@task(help={"plan": "Dire qui serait promu et la perte, sans rien changer.", "confirm": CONFIRM})
-def failover(_c: Context, plan: bool = False, confirm: str = "") -> None:
+@task(
+    help={
+        "plan": "Dire qui serait promu et la perte, sans rien changer.",
+        "confirm": CONFIRM,
+        "without_archive": "Ne pas rejouer d'abord le WAL du dépôt.",
+    }
+)
+def failover(
+    _c: Context, plan: bool = False, confirm: str = "", without_archive: bool = False
+) -> None:
     """Promouvoir de force le survivant le plus avancé ; perte possible.
 
     Quand le primaire est perdu sans réplica synchrone. Exemple : invoke failover --plan
@@ -80,5 +90,5 @@ def failover(_c: Context, plan: bool = False, confirm: str = "") -> None:
         if (confirm or input(f"Tapez « {found.sentence} » : ")).strip() != found.sentence:
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
         with alone("failover"):
-            failover_.run(cluster, found, Steps())
+            failover_.run(cluster, found, Steps(), archive=not without_archive)
         warn(diagnosis.quarantined(cluster.topology, dcs.read(cluster)))

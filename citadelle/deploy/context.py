@@ -65,7 +65,6 @@ def _etcd(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _pg(topology: Topology, container: Container) -> dict[str, object]:
-    remote = topology.is_remote(container.node)
 
     def distance(member: str) -> tuple[bool, bool, bool]:
         """Sort first who dies with this node, and among equals the one of its number."""
@@ -80,7 +79,6 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "members": reserved("pg"),
         "poolers": topology.pooler_addresses(),
         "pool": topology.subnets["pool"],
-        "remote": remote,
         "sync_priority": topology.sync_priority(container.node),
         "priority": topology.priority(container.node),
         "repository": topology.backup,

@@ -9,7 +9,8 @@ from citadelle.model.topology import Topology
 
 # In /sync while `up` looks for the most advanced node: Patroni promotes none by itself.
 NOBODY = "(personne)"
-ETCD_LOST = "etcd a perdu ses données : « invoke up » retrouve le primaire, sans rien perdre"
+PAUSED = "personne n'est promu, Patroni est en pause : « invoke patronictl --arguments resume »"
+ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve le primaire"
 
 
 def causes(topology: Topology, keys: Keys) -> Iterator[str]:
@@ -31,7 +32,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
             yield (
                 f"{node} a des pages abîmées (sommes de contrôle fausses : "
                 f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
-                f"« invoke node.rebuild {node} »"
+                f"« invoke node.rebuild {node} » (docs/reparation.md)"
             )
 
 
@@ -61,6 +62,8 @@ def nobody_promoted(topology: Topology, keys: Keys) -> str:
     """Return why Patroni will promote nobody; empty when there is a primary, or will be one."""
     if "leader" in keys.texts or not keys.complete:
         return ""
+    if keys.json("config").get("pause"):
+        return PAUSED
     if keys.complete == [NOBODY]:
         return ETCD_LOST
     allowed = (node for node in topology.pg if node in keys.complete and topology.priority(node))

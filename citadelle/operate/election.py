@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import statistics
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -10,12 +11,12 @@ import yaml
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_advancing
-from citadelle.clients import dcs, postgres
+from citadelle.clients import dcs, etcd, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import volumes
+from citadelle.operate import preflight, volumes
 from citadelle.operate.diagnosis import NOBODY
 
 STALLED_SECONDS, ANSWER_SECONDS = 180, 10
@@ -40,27 +41,38 @@ class Position:
         return f"timeline {self.timeline}, {self.lsn >> 32:X}/{self.lsn & 0xFFFFFFFF:X}"
 
 
-def suspend(cluster: Cluster) -> list[str]:
-    """After the loss of etcd's data, let nobody be promoted; return the nodes to choose from.
+def _identifiers(cluster: Cluster) -> dict[str, str]:
+    """Return the system identifier of each node that has data."""
+    nodes = sorted(preflight.with_data(cluster) & {*cluster.pg})
+    said = {node: volumes.within(cluster, node, IDENTIFIER).strip() for node in nodes}
+    return {node: identifier for node, identifier in said.items() if identifier}
 
-    None when etcd knows the cluster, or there is none yet.
-    """
-    keys = dcs.read(cluster)
-    if "initialize" in keys.texts and keys.complete != [NOBODY]:
-        return []
-    said = {node: volumes.within(cluster, node, IDENTIFIER).strip() for node in cluster.pg}
-    found = {node: identifier for node, identifier in said.items() if identifier}
-    if len({*found.values()}) > 1:
-        listed = ", ".join(f"{node} : {identifier}" for node, identifier in found.items())
-        raise CitadelleError(
-            f"etcd a perdu ses données, et les nœuds ne sont pas du même cluster ({listed}). "
-            "Videz le volume de l'intrus, puis « invoke up »."
-        )
-    if found:
+
+def suspend(cluster: Cluster) -> None:
+    """If there are data, have a blank etcd promote nobody; before Patroni can log in to it."""
+    client = etcd.Etcd(cluster)
+    done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
+    if not done and (found := _identifiers(cluster)):
         shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
         values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
-        dcs.write(cluster, keys, values | {"initialize": min(found.values())})
-    return [*found]
+        dcs.write(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
+
+
+def suspended(cluster: Cluster) -> bool:
+    """Tell whether no primary has been chosen since."""
+    return dcs.read(cluster).complete == [NOBODY]
+
+
+def hold(cluster: Cluster) -> None:
+    """Appoint the most advanced of all nodes; CitadelleError if one cannot say how far it was."""
+    advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
+    if empty := sorted({*cluster.pg} - {*_identifiers(cluster)}):
+        raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
+    found = positions(cluster, cluster.pg, f"« invoke up » attend encore ce nœud ; {advice}")
+    node = most_advanced(cluster.topology, found)
+    if found[node] < max(found.values()):
+        raise CitadelleError(f"Le nœud le plus avancé a priority: 0 (machines.yml). {advice}")
+    appoint(cluster, dcs.read(cluster), node)
 
 
 def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
@@ -86,17 +98,17 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
-    """Return who loses least; among equals, whom machines.yml prefers."""
-    node = max(sorted(found), key=lambda name: (found[name], topology.priority(name)))
-    if not topology.priority(node):
+    """Return who may be promoted and loses least; among equals, whom machines.yml prefers."""
+    if not (allowed := sorted(filter(topology.priority, found))):
         raise CitadelleError(
-            f"{node} est le plus avancé, mais sa priority est 0 : changez-la dans machines.yml, "
-            "puis « invoke up »."
+            "Aucun nœud promouvable ne répond : « invoke up », ou « invoke restore »."
         )
-    return node
+    return max(allowed, key=lambda name: (found[name], topology.priority(name)))
 
 
 def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str] = ()) -> None:
     """Have Patroni promote this node and no other; those ``left_out`` keep their data, stopped."""
     values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
-    dcs.write(cluster, seen, {dcs.QUARANTINE + name: node for name in left_out} | values)
+    dcs.write(
+        etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
+    )

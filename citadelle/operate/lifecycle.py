@@ -57,14 +57,10 @@ def up(cluster: Cluster) -> Steps:
     steps = Steps()
     prepare(cluster, steps)
     restoring.refuse(cluster)
-    if nodes := election.suspend(cluster):
+    if election.suspended(cluster):
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
             start(cluster, *cluster.pg)
-            advice = "« invoke up » attend encore ; « invoke failover --plan » se passe de ce nœud."
-            best = election.most_advanced(
-                cluster.topology, election.positions(cluster, nodes, advice)
-            )
-            election.appoint(cluster, dcs.read(cluster), best)
+            election.hold(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
             # The first to come makes the cluster: not a node of the remote datacentre.
@@ -72,17 +68,18 @@ def up(cluster: Cluster) -> Steps:
             wait_primary(cluster)
         start(cluster, *cluster.topology.container_names)
         wait_primary(cluster)
-    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
-        raise CitadelleError("\n".join(f"{line}." for line in held))
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
     backups.open_repository(cluster, steps)
+    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
+        raise CitadelleError("\n".join(f"{line}." for line in held))
     if _unready(Patroni(cluster)):
         # Who is copied must know who copies it; who does not answer yet reads it as it starts.
         with contextlib.suppress(CitadelleError):
             read_rules(cluster)
     with steps.step("PostgreSQL : réplicas") as tell:
         wait_replicas(cluster, tell)
+        share_configuration(cluster)
     read_rules(cluster)
     with steps.step("Écriture et lecture par chaque entrée"):
         _wait_entrances(cluster)
@@ -106,14 +103,17 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster)
         if etcd_users.is_blank(cluster):
-            # A Patroni that still runs would join an election that knows no synchronous standby.
+            # A Patroni that still runs refuses an etcd that is younger than the one it knew.
             stop_postgres(cluster)
+            election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
     install_postgres(cluster, steps)
 
 
 def start_primary(cluster: Cluster, node: str) -> None:
     """Start one PostgreSQL, which the others will copy, and wait until it leads."""
+    if election.suspended(cluster):
+        election.appoint(cluster, dcs.read(cluster), node)
     start(cluster, node)
     wait_primary(cluster)
     suspend_strict(cluster)
@@ -280,7 +280,11 @@ def settle(cluster: Cluster) -> None:
 def share_configuration(cluster: Cluster) -> None:
     """Bring what all PostgreSQL nodes share, kept in etcd, to what .env says."""
     wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
-    Patroni(cluster).ensure_configuration(wanted)
+    patroni = Patroni(cluster)
+    if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
+        # Left as it is: turned on now, it would hold every commit until a replica is copied.
+        del wanted["synchronous_mode_strict"]
+    patroni.ensure_configuration(wanted)
 
 
 def wait_settled(cluster: Cluster) -> None:

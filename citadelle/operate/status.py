@@ -250,7 +250,8 @@ def observe(cluster: Cluster) -> Status:
         expiry=pki.expiry(cluster),
         packages=freshness.as_of(cluster.home, seen.running),
         watched=keys.below("succession/"),
-        causes=causes,
+        # Under an alarm, no key is written any more: they say nothing of now.
+        causes=[] if any(member.alarm for member in seen.etcd) else causes,
         damaged=[node for node in cluster.pg if keys.damaged(node)],
         unkept=vault.advice(cluster.home),
         saved=saved,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
+from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import dcs, etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, etcd_member, journal, lifecycle, preflight
+from citadelle.operate import containers, diagnosis, etcd_member, journal, lifecycle, preflight
 
 # First words of the keys of Patroni 4.1, and of ours.
 KNOWN = frozenset(
@@ -24,9 +24,10 @@ BATCH = 128
 
 def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
     """Give back its space and lift NOSPACE; keys of others go only if needed, and ``confirmed``."""
-    client = etcd.as_root(cluster)
-    if silent := [m.name for m in client.members() if not (m.healthy or m.alarm)]:
-        raise CitadelleError(f"{silent[0]} ne répond pas : « invoke restart {silent[0]} » d'abord.")
+    members = [m.name for m in Etcd(cluster).members() if m.healthy or m.alarm]
+    if 2 * len(members) <= len(cluster.etcd):
+        raise CitadelleError("etcd n'a pas sa majorité : « invoke up » relance ses membres.")
+    client = etcd_member.root(cluster, members)
     _shrink(client, steps)
     if _crowded(client) and (keys := _foreign(client)):
         confirmed([dcs.decoded(key) for key in keys])
@@ -45,7 +46,7 @@ def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Ste
             if alarm["alarm"] == "NOSPACE":
                 client.call("/maintenance/alarm", alarm | {"action": "DEACTIVATE"})
         client.call("/lease/grant", {"TTL": 1})
-        etcd.wait_quorum(cluster)
+        wait_until(lambda: " ".join(etcd.alarms(cluster)) or None, "etcd", etcd.QUORUM_SECONDS)
 
 
 def _shrink(client: Etcd, steps: Steps) -> None:
@@ -56,7 +57,7 @@ def _shrink(client: Etcd, steps: Steps) -> None:
         except EtcdError as error:
             if "has been compacted" not in str(error):
                 raise
-        for member in sorted(client.members(), key=lambda one: one.leader):
+        for member in sorted(map(client.member, client.nodes), key=lambda one: one.leader):
             client.call("/maintenance/defragment", {}, (member.name,))
 
 
@@ -82,6 +83,12 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     preflight.check(cluster)
     if silent := containers.look(cluster)[1]:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
+    try:
+        held = [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]
+    except CitadelleError:  # which may be why it is reset
+        held = []
+    if held:
+        raise CitadelleError(f"{held[0]}. Sans etcd, il serait rembobiné : décidez d'abord.")
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
         lifecycle.stop_postgres(cluster)

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import dcs, engine
+from citadelle.clients import dcs, engine, etcd_users
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
@@ -20,7 +20,7 @@ from citadelle.recovery import data_loss, promote, sight
 
 ADVICE = "Voir « invoke logs » ; personne n'a été promu."
 # Read by docker/monitor/fetch-wal.
-FETCH = "/run/patroni/fetch-wal-once"
+FETCH, FAILED = "/run/patroni/fetch-wal-once", "fetch-wal-failed"
 # Twice wal_retrieve_retry_interval: by then PostgreSQL has asked for its next segment.
 FETCH_SECONDS = 10
 
@@ -36,6 +36,12 @@ class Plan:
     loss: data_loss.Bound
 
     @property
+    def left_out(self) -> list[str]:
+        """Who may have writes that the next primary has not."""
+        own = self.survivors[self.node]
+        return [*self.absent, *(node for node, end in self.survivors.items() if end > own)]
+
+    @property
     def sentence(self) -> str:
         """What must be typed."""
         return f"promouvoir {self.node}, perte acceptée"
@@ -47,19 +53,23 @@ def prepare(cluster: Cluster) -> Plan:
         raise CitadelleError(
             "etcd ne sert pas : voir « invoke status » ; un centre perdu : « invoke dr.promote »."
         )
+    if etcd_users.is_blank(cluster):
+        raise CitadelleError(f"{diagnosis.ETCD_LOST}.")
     keys = dcs.read(cluster)
     if leader := keys.texts.get("leader"):
         raise CitadelleError(
             f"{leader} tient le verrou : « invoke switchover » change de primaire sans perte. "
             f"S'il vient de mourir, son bail finit dans {cluster.settings.patroni_ttl} s au plus."
         )
-    if not diagnosis.nobody_promoted(cluster.topology, keys):
+    if not (why := diagnosis.nobody_promoted(cluster.topology, keys)):
         raise CitadelleError("Patroni peut promouvoir un nœud sans perte : voir « invoke status ».")
+    if why == diagnosis.PAUSED:
+        raise CitadelleError(f"{why}.")
     running = [node for node in cluster.pg if not sight.remote(cluster, node).problem]
-    absent = [node for node in cluster.pg if node not in running]
+    # One without data has nothing to keep, and copies the next primary.
+    empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
+    absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
-    if not running:
-        raise CitadelleError("Aucun PostgreSQL ne répond : « invoke up », ou « invoke restore ».")
     found = election.positions(cluster, running, ADVICE)
     node = election.most_advanced(cluster.topology, found)
     ended = sight.stopped(cluster.topology, absent)
@@ -70,27 +80,29 @@ def prepare(cluster: Cluster) -> Plan:
 
 def _refuse_living(cluster: Cluster, nodes: list[str]) -> None:
     for node in nodes:
-        said, living = sight.answer(cluster, node)
-        if living:
+        if said := sight.answer(cluster, node)[0]:
             raise CitadelleError(
-                f"{node} peut encore écrire ({said}) : « invoke restart {node} », ou éteignez-le."
+                f"{node} n'est pas perdu ({said}), et peut avoir plus d'écritures. Attendez qu'il "
+                "démarre ; pour vous en passer, sur sa machine : "
+                f"« docker stop {cluster.topology.container(node)} »."
             )
 
 
 def show(plan: Plan) -> None:
     """Print what was seen and what would be done."""
     grid = progress.table("Promotion forcée", "Nœud", "WAL rejoué", "Deviendrait")
-    for node, position in sorted(plan.survivors.items()):
-        grid.add_row(node, str(position), "primaire" if node == plan.node else "réplica")
-    for node in plan.absent:
-        grid.add_row(node, "ne répond pas", "en quarantaine, ses données gardées")
+    fates = dict.fromkeys(plan.left_out, "en quarantaine, données gardées") | {
+        plan.node: "primaire"
+    }
+    for node in sorted([*plan.survivors, *plan.absent]):
+        grid.add_row(node, str(plan.survivors.get(node, "muet")), fates.get(node, "réplica"))
     console.print(grid)
-    console.print(f"Perte possible : {plan.loss}. Le WAL déjà archivé sera d'abord rejoué.")
+    console.print(f"Perte possible : {plan.loss}.")
 
 
-def run(cluster: Cluster, plan: Plan, steps: Steps) -> None:
+def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
     """Promote; nothing is if a primary has come back meanwhile."""
-    if cluster.topology.backup:
+    if archive and cluster.topology.backup:
         with steps.step(f"{plan.node} rejoue le WAL archivé"):
             _replay_archive(cluster, plan)
         has = sight.remote(cluster, plan.node).received
@@ -99,9 +111,9 @@ def run(cluster: Cluster, plan: Plan, steps: Steps) -> None:
         console.print(f"  Perte possible désormais : {left}.")
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
-        election.appoint(cluster, plan.keys, plan.node, plan.absent)
+        election.appoint(cluster, plan.keys, plan.node, plan.left_out)
         lifecycle.wait_primary(cluster)
-    if len(plan.survivors) == 1:
+    if len({*plan.survivors} - {*plan.left_out}) == 1:
         lifecycle.suspend_strict(cluster)
     with steps.step("Écriture par chaque entrée"):
         promote.wait_entrances(cluster)
@@ -115,9 +127,16 @@ def _replay_archive(cluster: Cluster, plan: Plan) -> None:
     reached = set[Position]()
     try:
         while True:
-            engine.execute(container, "sh", "-c", f"echo {timeline} > {FETCH}")
+            engine.execute(
+                container, "sh", "-c", f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
+            )
             time.sleep(FETCH_SECONDS)
             position = election.positions(cluster, [plan.node], ADVICE)[plan.node]
+            if FAILED in engine.execute(container, "ls", "/run/patroni").split():
+                raise CitadelleError(
+                    "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
+                    "promu. Relancez-le, ou ajoutez --without-archive."
+                )
             if position in reached:
                 return
             reached.add(position)

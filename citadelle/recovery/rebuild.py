@@ -69,7 +69,7 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
     _source(cluster, node)
     restoring.refuse(cluster)
     # A copy under way is waited for, not begun again.
-    if Patroni(cluster).state(node).get("state") != "creating replica":
+    if not _copied(dcs.read(cluster), node):
         confirmed()
         _source(cluster, node)
         with steps.step(f"{node} arrêté, ses données effacées"):
@@ -87,6 +87,12 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
 
         advice = f"Voir « invoke logs --node {node} »."
         copying.wait(cluster, missing, node, lifecycle.REPLICAS_SECONDS, advice)
+
+
+def _copied(keys: dcs.Keys, node: str) -> bool:
+    """Tell whether its copy is under way, and not waiting between two failures."""
+    blocked = keys.json(f"health/{node}").get("repair_blocked")
+    return keys.json(f"members/{node}").get("state") == "creating replica" and not blocked
 
 
 def _wipe(cluster: Cluster, node: str) -> None:
@@ -110,12 +116,12 @@ def _wipe(cluster: Cluster, node: str) -> None:
 def _source(cluster: Cluster, node: str) -> None:
     """Raise CitadelleError unless another node is a primary that can be copied now."""
     patroni = Patroni(cluster)
-    leader, (members, paused) = patroni.require_leader(), patroni.view()
+    leader, (_, paused) = patroni.require_leader(), patroni.view()
     keys = dcs.read(cluster)
-    busy = ", ".join(m.name for m in members if m.state == "creating replica" and m.name != node)
+    busy = ", ".join(other for other in cluster.pg if other != node and _copied(keys, other))
     reasons = {
         f"{node} est le primaire : « invoke switchover » d'abord": node == leader,
-        f"{leader} a des pages abîmées, peut-être intactes sur {node} : « invoke doctor »": (
+        f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md": (
             keys.damaged(leader)
         ),
         f"{leader} est bloqué : « invoke status »": keys.json(f"health/{leader}").get("stalled"),

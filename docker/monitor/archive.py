@@ -19,10 +19,18 @@ def _pgbackrest(*words: str) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
+def _ends(timeline: int) -> dict[str, str]:
+    """Return the segment in which each earlier timeline ends: that one is partial."""
+    history = PGDATA / f"pg_wal/{timeline:08X}.history"
+    rows = re.findall(r"^(\d+)\t(\w+)/(\w+)", history.read_text() if timeline > 1 else "", re.M)
+    return {f"{int(n):08X}": f"{high:0>8}{int(low, 16) >> 24:08X}" for n, high, low in rows}
+
+
 def missing(timeline: int) -> list[str]:
     """Return the whole segments of earlier timelines that are here and not in the repository."""
     done = (path.stem for path in (PGDATA / "pg_wal/archive_status").glob("*.done"))
-    here = {name for name in done if SEGMENT.fullmatch(name) and int(name[:8], 16) < timeline}
+    ends = _ends(timeline)
+    here = {name for name in done if SEGMENT.fullmatch(name) and name[8:] < ends.get(name[:8], "")}
     if not here:
         return []
     archive = json.loads(_pgbackrest("info", "--output=json"))[0]["archive"][-1]
@@ -51,7 +59,8 @@ class Archive:
                 for name in missing(max(int(data[name]) for name in names)):
                     _pgbackrest("--no-archive-async", "archive-push", f"{PGDATA}/pg_wal/{name}")
                     logging.info("segment %s archivé à la place de l'ancien primaire", name)
-            except (subprocess.CalledProcessError, LookupError):  # `info` then lists nothing
+            except (subprocess.CalledProcessError, LookupError) as error:
+                logging.info("WAL de l'ancien primaire : le dépôt ne le prend pas (%r)", error)
                 return RETRY_SECONDS
             self._done = True
         return PERIOD_SECONDS

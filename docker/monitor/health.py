@@ -6,16 +6,18 @@ import json
 import logging
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from succession.keys import Keys, LeasedKey, read
 
-if TYPE_CHECKING:
-    from monitor.probe import Probe
-    from monitor.readers import Readers
-    from monitor.repair import Repair
+from monitor.probe import PERIOD_SECONDS as PROBE_SECONDS
+from monitor.probe import Probe
+from monitor.readers import Readers
+from monitor.repair import Repair
 
 PERIOD_SECONDS = 1.0
+# So many times the patience while Patroni stops or restarts it: the last checkpoint may be long.
+STOPPING = 30
 # Served by docker/patroni/api.py.
 METRICS = Path("/run/patroni/metrics")
 
@@ -58,15 +60,16 @@ class Health:
     def _stalled(self) -> str:
         """Return where the probe of a primary has failed for too long; until it passes again."""
         passes, self._passes = self._passes, self.probe.passes
-        leads = self.keys.primary == self.node.name and self.probe.served
+        own = self.keys.json(f"members/{self.node.name}")
+        running = (own.get("role"), own.get("state")) == ("primary", "running")
+        leads = self.keys.primary == self.node.name and (running or self.probe.served)
         if passes != self._passes or not (leads or self._said.get("stalled")):
             self._failing = 0.0
             return ""
         # In turns: time that the whole pod was frozen for does not count.
         self._failing += PERIOD_SECONDS
-        if self._failing < self.keys.long_patience:
-            return ""
-        return self._said.get("stalled") or self.probe.step
+        patience = self.keys.long_patience * (1 if running else STOPPING) + PROBE_SECONDS
+        return self._said.get("stalled") or (self.probe.step if self._failing >= patience else "")
 
     def _metrics(self, own: dict[str, Any]) -> str:
         """Of a stall, every node speaks: the stalled one may not answer Prometheus."""

@@ -22,7 +22,9 @@ SWITCHOVER, SWITCHOVER_SECONDS = Path("/run/patroni/switchover"), 15
 REPLAY = """
 SELECT s.pid, s.wait_event_type = 'Lock' AS locked, pg_is_wal_replay_paused() AS paused,
     s.wait_event_type IN ('Lock', 'BufferPin') OR s.wait_event LIKE 'RecoveryConflict%' AS held,
-    CASE WHEN r.status = 'streaming' THEN r.pid END AS receiver, r.flushed_lsn AS received,
+    CASE WHEN r.status = 'streaming' AND r.last_msg_receipt_time > now() - interval '20 s'
+        THEN r.pid END AS receiver,
+    r.flushed_lsn AS received,
     pg_last_wal_replay_lsn() AS replayed,
     coalesce(r.flushed_lsn - pg_last_wal_replay_lsn(), 0) AS backlog
 FROM pg_stat_get_activity(NULL) AS s, pg_stat_get_wal_receiver() AS r
@@ -44,7 +46,7 @@ class Readers:
         self.node, self.synchronous = node, False
         self._connection: Connection | None = None
         self._replay: DictRow = {}
-        self._seen = 0.0
+        self._seen = self._advanced = 0.0
 
     @property
     def replay(self) -> DictRow:
@@ -66,6 +68,8 @@ class Readers:
         row = connection.execute(REPLAY).fetchone() or {}
         if row.get("received") not in (None, self._replay.get("received")):
             WAL_RECEIVED.touch()
+        if row.get("replayed") != self._replay.get("replayed"):
+            self._advanced = time.monotonic()
         self._replay, self._seen = row, time.monotonic()
         if row.get("held") and (why := self._urgency(row)):
             for ended in connection.execute(END, row):
@@ -79,6 +83,8 @@ class Readers:
         # Until replay goes on, it follows no other primary either.
         if not row["receiver"]:
             return "le primaire est perdu"
-        if self.synchronous and row["backlog"] > BACKLOG_BYTES:
+        # A bulk load makes such a backlog by itself, and most conflicts pass at once.
+        lasts = self._seen > self._advanced + IDLE_SECONDS
+        if self.synchronous and lasts and row["backlog"] > BACKLOG_BYTES:
             return "trop de WAL à rejouer pour un réplica synchrone"
         return ""

@@ -44,8 +44,12 @@ class Repair:
         elif not (timeline := self._timeline(keys)):
             self._stuck = 0.0
             self.replica.fetch(0)
+        elif self.replica.copies_fail():
+            self.blocked = "sa copie échoue sans cesse (son journal dit pourquoi)"
         else:
-            self._stuck = 0.0 if self._advances(keys) else self._stuck + PERIOD_SECONDS
+            self._stuck += PERIOD_SECONDS
+            if self._advances(keys):
+                self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
                 self.doing = self.doing or "recherche du WAL manquant"
             # Never who may be promoted: it would wait for the repository.
@@ -75,7 +79,8 @@ class Repair:
         self._marks |= marks
         self._workers |= workers
         working = workers and len(self._workers) <= MOST_WORKERS
-        return bool(new or working or self.name in _copying(keys))
+        copied = keys.json(f"members/{self.name}").get("state") == COPYING
+        return bool(new or working or copied)
 
     def _next_step(self, primary: str) -> str:
         """Take it, or return why not."""
@@ -127,5 +132,9 @@ class Repair:
         return bool(self.call("/kv/txn", body).get("succeeded"))
 
 
-def _copying(keys: Keys) -> list[str]:
-    return [node for node, row in keys.below("members/").items() if row.get("state") == COPYING]
+def _copying(keys: Keys) -> bool:
+    """Tell whether a node is being copied; one that waits between two failures is not."""
+    return any(
+        row.get("state") == COPYING and not keys.json(f"health/{node}").get("repair_blocked")
+        for node, row in keys.below("members/").items()
+    )

@@ -14,12 +14,18 @@ from pathlib import Path
 import psutil
 import psycopg
 from psycopg.rows import DictRow
+from succession.others import touched_within
 
 from monitor.node import PGDATA, Node, control_data
 from monitor.readers import Readers
 
 # Read by the scripts `fetch-wal` and `delta-restore`.
 FETCH, DELTA, COPIES = (Path("/run/patroni", name) for name in ("fetch-wal", "delta", "copies"))
+FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
+# From then on `delta-restore` waits before each.
+MOST_COPIES = 3
+# A repository that is away is waited for as long as a copy would take.
+COPY_BYTES_PER_SECOND = 100e6
 # A record that has partly arrived is not replayed yet.
 PARTIAL_BYTES = 16 * 2**20
 # A program that fails as it starts is no work in progress.
@@ -62,6 +68,7 @@ class Replica:
     def __init__(self, readers: Readers) -> None:
         self.readers, self.archives = readers, readers.node.archives
         self._last: DictRow = {}
+        self._followed = time.monotonic()
 
     def follows(self) -> bool:
         """Tell whether it streams and replays; a walreceiver that fails lasts no two looks."""
@@ -71,21 +78,24 @@ class Replica:
             return True
         if not now.get("receiver") or now["receiver"] != last.get("receiver"):
             return False
+        with suppress(psutil.NoSuchProcess):
+            if psutil.Process(now["pid"]).status() == psutil.STATUS_STOPPED:
+                return False
         waits = now["backlog"] <= PARTIAL_BYTES or now["held"]
         return bool(waits or now["replayed"] != last["replayed"])
 
     def activity(self) -> tuple[set[str], set[int]]:
         """Return marks, of which a new one is progress; and the processes at long work."""
-        unarchived = len(list(PGDATA.glob("pg_wal/archive_status/*.ready")))
-        marks, workers = {f"{self._last.get('replayed')} {unarchived}"}, set()
+        marks, workers = {str(self._last.get("replayed"))}, set()
         for process, title in _processes():
             # « postgres: NAME: startup », then « recovering SEGMENT » once files are synced.
             startup = title.split()[2:3] == ["startup"] and title.startswith("postgres: ")
-            marks |= {title} if startup else set()
+            marks |= {title} if startup or " archive-push " in title else set()
             status = process.info["status"]
             active = status in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
             works = startup and (title.endswith("startup") or (active and "recovering" in title))
             works |= process.info["name"] == "pg_rewind" or "/postgres --single " in title
+            works |= "checkpointer performing shutdown" in title
             lasts = time.time() > process.info["create_time"] + WORK_SECONDS
             if works and lasts and status != psutil.STATUS_STOPPED:
                 workers.add(process.pid)
@@ -101,8 +111,13 @@ class Replica:
 
     def repaired(self) -> None:
         """Forget what was tried."""
+        self._followed = time.monotonic()
         for path in (FETCH, DELTA, COPIES):
             path.unlink(missing_ok=True)
+
+    def copies_fail(self) -> bool:
+        """Tell whether Patroni begins its copy again and again."""
+        return COPIES.exists() and COPIES.stat().st_size > MOST_COPIES
 
     def obstacle(self, primary: str) -> str:
         """Return why neither a restart nor a copy would help, or may be made, in French."""
@@ -116,6 +131,10 @@ class Replica:
                     return "son disque est plein"
         except OSError as error:
             return f"son disque n'écrit plus ({error.strerror})"
+        if touched_within(FETCH_FAILED, FAILED_SECONDS):
+            size = sum(path.stat().st_size for path in PGDATA.glob("base/[0-9]*/*"))
+            if time.monotonic() < self._followed + size / COPY_BYTES_PER_SECOND:
+                return "il attend le dépôt des sauvegardes, qui ne répond pas"
         # launch.py adds the parameters of patroni.yml; nothing of the data is read.
         argv = ["postgres", "-C", "port", "-D", "/run/patroni"]
         argv += ["--config-file=/etc/citadelle/postgresql.base.conf"]

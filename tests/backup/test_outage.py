@@ -69,7 +69,9 @@ def test_stuck_replica_fails_no_backup(arena: Cluster) -> None:
     try:
         backups.take(arena, "incr", lambda _: None)
     finally:
-        engine.execute(arena.topology.container(node), "sh", "-c", f"kill -CONT {pid}")
+        # Its monitor may have restarted it by now.
+        thaw = f"[ ! -d /proc/{pid} ] || kill -CONT {pid}"
+        engine.execute(arena.topology.container(node), "sh", "-c", thaw)
 
     assert len(pgbackrest.state(arena.topology)["backups"]) > before
 

@@ -25,6 +25,7 @@ class Stuck:
         self.repair = repair.Repair("pg3", PREFIX, self.etcd.call, self)
         self.follows, self.repaired = lambda: False, lambda: None
         self.activity, self.obstacle = lambda: ({"same"}, set()), lambda _: ""
+        self.copies_fail = lambda: False
         self.kill = lambda: self.done.append("restart")
 
     def fetch(self, timeline):

@@ -116,7 +116,8 @@ etcd3:
     # REMOTE_REPLICATION=synchrone, de quoi en compter toujours un dans un autre centre. Quand l'un
     # tombe, un autre prend sa place, ou le commit se contente de ceux qui restent.
     synchronous_node_count: 1
-    # Sans réplica sain le primaire continue seul (il ne peut alors être remplacé sans lui).
+    # SYNCHRONOUS_STRICT. Sans réplica sain, « false » : le primaire continue seul, et ne peut alors être
+    # remplacé ; « true » : ses commits attendent un réplica, même distant.
     synchronous_mode_strict: false
     postgresql:
       # Rembobiner plutôt que recopier, et emplacements de réplication pour chaque membre.
@@ -178,21 +179,28 @@ postgresql:
   use_unix_socket_repl: true
   # Rembobiner un ancien primaire au lieu de le recopier entièrement.
   use_pg_rewind: true
-  # Si le rembobinage échoue, ne pas détruire les données sans un humain.
+  # Si le rembobinage échoue, Patroni ne détruit rien : le moniteur en décide (docs/reparation.md).
   remove_data_directory_on_rewind_failure: false
   remove_data_directory_on_diverged_timelines: false
   # Aucune commande appelée lors des changements d'état : c'est une exécution de code à
   # distance si etcd la choisit.
   callbacks: {}
-  # Seule façon de créer un réplica : pg_basebackup.
-  create_replica_methods: [basebackup]
+  # Un réplica se crée par pg_basebackup ; une réparation essaie d'abord la dernière sauvegarde.
+  create_replica_methods: [delta, basebackup]
+  delta:
+    # Ne recopie que les fichiers qui diffèrent : les données restent en place. Sans argument de Patroni.
+    command: /usr/local/lib/citadelle/monitor/delta-restore
+    keep_data: true
+    no_params: true
   basebackup:
     # Point de contrôle immédiat au lieu d'attendre le suivant (jusqu'à 5 minutes).
     - checkpoint: fast
   # Délai de pg_ctl, en secondes : celui par défaut, fixé ici.
   pg_ctl_timeout: 60
-  # Commandes de récupération et de promotion : aucune.
-  recovery_conf: {}
+  recovery_conf:
+    # Ne lit le dépôt que pour pg_rewind, ou pour un réplica à qui il manque du WAL.
+    restore_command: &fetch /usr/local/lib/citadelle/monitor/fetch-wal %f %p
+  # Commandes de promotion et d'arrêt : aucune.
   pre_promote: ""
   before_stop: ""
   # Fichier inclus avant les paramètres ci-dessous : le nôtre, livré en lecture seule, et non
@@ -253,7 +261,7 @@ postgresql:
     archive_library: ""
     archive_cleanup_command: ""
     recovery_end_command: ""
-    restore_command: ""
+    restore_command: *fetch
     shared_preload_libraries: pg_stat_statements,pgaudit,announce
     # Ni ALTER ROLE … PASSWORD ni les autres ordres dont le texte porte un secret : la supervision
     # lit ces statistiques. Les requêtes n'y ont que des « $1 » à la place des valeurs.
@@ -295,7 +303,7 @@ postgresql:
 
     # Mémoire partagée (PG_SHARED_BUFFERS_MB), des 3072 Mio du conteneur (PG_MEMORY_MB).
     shared_buffers: 128MB
-    # WAL gardé pour un réplica absent : au-delà, il sera recopié (le disque ne se remplit pas).
+    # WAL gardé pour un réplica absent : au-delà, il le prend au dépôt (le disque ne se remplit pas).
     # PG_SETTINGS en garde davantage.
     max_slot_wal_keep_size: 2GB
     wal_keep_size: 256MB
@@ -322,6 +330,7 @@ postgresql:
     log_file_mode: "0600"
     log_rotation_age: 1d
     log_rotation_size: 64MB
+    # Jamais plus haut : docker/announce/commit.c se sert d'un avertissement.
     log_min_messages: warning
     # Dit aussi quel code a écrit la ligne : une fausse ligne de pgAudit (RAISE LOG) se reconnaît.
     log_error_verbosity: verbose
@@ -371,7 +380,7 @@ tags:
   # que dit REMOTE_REPLICATION : 0 (asynchrone), 1 (secours, synchrone). Un nœud de rang plus
   # élevé qui revient reprend la place de l'autre.
   sync_priority: 0
-  # Peut servir de source à un nouveau réplica : seulement dans le centre préféré.
+  # Un réplica se copie du primaire : Patroni choisirait aussi bien un réplica bloqué ou abîmé.
   clonefrom: false
-  # Sert les lectures du port 20016.
+  # Sert les lectures du port 20017.
   noloadbalance: false

@@ -70,6 +70,16 @@ def info() -> dict[str, Any]:
     return found
 
 
+def transferred(group: int) -> int:
+    """Return the bytes that the processes of a group have read."""
+    total = 0
+    for counters in Path("/proc").glob("[0-9]*/io"):
+        with contextlib.suppress(OSError):
+            if os.getpgid(int(counters.parent.name)) == group:
+                total += int(counters.read_text().split()[1])
+    return total
+
+
 def processes() -> str:
     """Return pgBackRest's option for as many processes as the machine has cores."""
     return f"--process-max={min(max(len(os.sched_getaffinity(0)), 2), MOST_PROCESSES)}"

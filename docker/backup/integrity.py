@@ -7,10 +7,22 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
+from subprocess import PIPE, STDOUT
 from typing import Any
 
-from archives import BACKUPS, CHECKED, PGBACKREST, VERIFIED, info, processes, replace
+from archives import (
+    ARCHIVE,
+    BACKUPS,
+    CHECKED,
+    PGBACKREST,
+    VERIFIED,
+    info,
+    processes,
+    replace,
+    transferred,
+)
 
+LOOK_SECONDS = 2
 # In the output of `pgbackrest verify`, which exits 0 whatever it finds.
 INVALID_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 INVALID_WAL = re.compile(r"invalid \w+ '?(\d+-\d+/[0-9A-F]{16}/[0-9A-F]{24}-[\w.]+)")
@@ -65,9 +77,17 @@ def verify(tell: Callable[..., None]) -> None:
     tell(phase="verify")
     check()
     options = ("--output=text", "--verbose", "--log-level-console=info", processes())
-    done = subprocess.run([*PGBACKREST, *options, "verify"], capture_output=True, check=False)
-    said = (done.stdout + done.stderr).decode(errors="replace")
-    if done.returncode or not STATUS.search(said):
+    # It fails for a file that expires meanwhile, and still gives the total.
+    sizes = subprocess.run(["du", "-sbc", ARCHIVE, BACKUPS], capture_output=True, check=False)
+    total, argv = int(sizes.stdout.split()[-2]), [*PGBACKREST, *options, "verify"]
+    with subprocess.Popen(argv, stdout=PIPE, stderr=STDOUT, process_group=0) as work:
+        while True:
+            try:
+                said = work.communicate(timeout=LOOK_SECONDS)[0].decode(errors="replace")
+                break
+            except subprocess.TimeoutExpired:
+                tell(phase="verify", done=min(transferred(work.pid), total), total=total)
+    if work.returncode or not STATUS.search(said):
         raise OSError(said)
     replace(VERIFIED, json.dumps({"date": time.time(), **findings(said)}))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import integrity
 import wal_index
-from archives import ARCHIVE, CONFIGURATION, PGBACKREST, copied, processes, state
+from archives import ARCHIVE, CONFIGURATION, PGBACKREST, copied, processes, state, transferred
 
 LOOK_SECONDS = 1
 # Between two attempts: time for a failover.
@@ -115,19 +115,9 @@ def _position(step: str, pid: int) -> object:
     """Return what changes for as long as a step advances."""
     if step.startswith("wait for replay"):
         return None
-    activity = _transferred(pid) // ACTIVITY_BYTES, copied("backup")
+    activity = transferred(pid) // ACTIVITY_BYTES, copied("backup")
     if step.startswith("check archive") and (awaited := SEGMENT.search(step)):
         last = wal_index.number(awaited[0])
         found = wal_index.ranges(ARCHIVE)
         return activity, sum(max(0, min(one.last, last) - one.first + 1) for one in found)
     return activity
-
-
-def _transferred(group: int) -> int:
-    """Return the bytes that the processes of a group have read."""
-    total = 0
-    for counters in Path("/proc").glob("[0-9]*/io"):
-        with contextlib.suppress(OSError):
-            if os.getpgid(int(counters.parent.name)) == group:
-                total += int(counters.read_text().split()[1])
-    return total

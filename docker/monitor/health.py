@@ -74,9 +74,9 @@ class Health:
     def _metrics(self, own: dict[str, Any]) -> str:
         """Of a stall, every node speaks: the stalled one may not answer Prometheus."""
         stalled = (
-            f'citadelle_primary_stalled{{node="{node}"}} '
-            f"{int(bool(self.keys.json(f'health/{node}').get('stalled')))}\n"
-            for node in self.node.settings["etcd3"]["members"]
+            f'citadelle_primary_stalled{{node="{node}"}} {int(bool(row.get("stalled")))}\n'
+            for node, row in self.keys.below("health/").items()
+            if node in self.node.settings["etcd3"]["members"]
         )
         return (
             f"citadelle_checksum_failures {own['checksum_failures']}\n"

@@ -31,10 +31,14 @@ FROM pg_stat_get_activity(NULL) AS s, pg_stat_get_wal_receiver() AS r
 WHERE s.backend_type = 'startup'
 """
 # Only for a lock does PostgreSQL say whom replay waits for; a short query frees it by itself.
+# pg_blocking_pids() knows nothing of the startup process.
 END = """
 SELECT pid, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL)
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_recovery()
-    AND CASE WHEN %(locked)s THEN pid = ANY (pg_blocking_pids(%(pid)s))
+    AND CASE WHEN %(locked)s THEN pid IN (
+            SELECT holder.pid FROM pg_lock_status() AS holder
+                JOIN pg_lock_status() AS wanted USING (database, relation)
+            WHERE holder.granted AND NOT wanted.granted AND wanted.pid = %(pid)s)
         ELSE xact_start < now() - interval '0.5 s' END
 """
 

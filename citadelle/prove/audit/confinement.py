@@ -17,7 +17,7 @@ SOCKETS = ("docker.sock", "containerd.sock", "podman.sock", "crio.sock")
 # Options that switch a protection off: docker run manual, « Security configuration ».
 LOOSENED = ("unconfined", "label=disable", "label:disable")
 # Paths and locale: what images and docker/compose.yaml.j2 define, none of it secret.
-VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST"}
+VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST", "PGCONNECT_TIMEOUT"}
 LABELS = ("fr.citadelle.", "com.docker.compose.")
 
 

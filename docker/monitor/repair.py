@@ -44,11 +44,12 @@ class Repair:
         elif not (timeline := self._timeline(keys)):
             self._stuck = 0.0
             self.replica.fetch(0)
-        elif self.replica.copies_fail():
-            self.blocked = "sa copie échoue sans cesse (son journal dit pourquoi)"
+        elif keys.json(f"members/{self.name}").get("state") == COPYING:
+            fails = self.replica.copies_fail()
+            self._stuck, self.blocked = 0.0, "sa copie échoue (voir son journal)" if fails else ""
         else:
             self._stuck += PERIOD_SECONDS
-            if self._advances(keys):
+            if self._advances():
                 self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
                 self.doing = self.doing or "recherche du WAL manquant"
@@ -73,14 +74,13 @@ class Repair:
         wanted = keys.primary != self.name and not keys.json("config").get("pause")
         return int(member.get("timeline") or 0) if serves and ready and wanted else 0
 
-    def _advances(self, keys: Keys) -> bool:
+    def _advances(self) -> bool:
         marks, workers = self.replica.activity()
         new = marks - self._marks
         self._marks |= marks
         self._workers |= workers
         working = workers and len(self._workers) <= MOST_WORKERS
-        copied = keys.json(f"members/{self.name}").get("state") == COPYING
-        return bool(new or working or copied)
+        return bool(new or working)
 
     def _next_step(self, primary: str) -> str:
         """Take it, or return why not."""

@@ -116,8 +116,10 @@ class Replica:
             path.unlink(missing_ok=True)
 
     def copies_fail(self) -> bool:
-        """Tell whether Patroni begins its copy again and again."""
-        return COPIES.exists() and COPIES.stat().st_size > MOST_COPIES
+        """Tell whether Patroni has begun its copy again and again, and none is under way."""
+        if not COPIES.exists() or COPIES.stat().st_size <= MOST_COPIES:
+            return False
+        return all(process.info["name"] != "pg_basebackup" for process, _ in _processes())
 
     def obstacle(self, primary: str) -> str:
         """Return why neither a restart nor a copy would help, or may be made, in French."""

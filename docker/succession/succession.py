@@ -59,8 +59,8 @@ class Succession:
         spent = min(time.monotonic() - started, ANSWER_SECONDS) + DOUBT_SECONDS
         self.silent += spent
         self.gone = self.gone + spent if why == GONE else 0.0
-        if self._late() >= 0 and not self._overloaded(why):
-            self._judge(f"{primary} : {why}, {self._duration()}")
+        if self._late() >= 0:
+            self._judge(f"{primary} : {why}, {self._duration()}", silent=why == SILENT)
         return DOUBT_SECONDS
 
     def without_etcd(self, error: Exception) -> float:
@@ -74,11 +74,6 @@ class Succession:
     def _stalled(self) -> str:
         """Return why the primary serves nobody; nothing if we are no better, as on one storage."""
         return self.keys.stalled if touched_within(PROBE_PASSED, PROBE_SECONDS) else ""
-
-    def _overloaded(self, why: str) -> bool:
-        """Tell whether a silent primary still commits, and may be waited for."""
-        commits = why == SILENT and touched_within(WAL_RECEIVED, self.keys.patience)
-        return commits and self.silent < self.keys.long_patience
 
     def _late(self) -> float:
         """Return the silence beyond our patience, in seconds; half of it is enough for GONE."""
@@ -95,7 +90,7 @@ class Succession:
         self.served, self.silent, self.gone = primary, 0.0, 0.0
         self.sign.keep(primary)
 
-    def _judge(self, evidence: str) -> None:
+    def _judge(self, evidence: str, *, silent: bool) -> None:
         """Take the lock, or say what speaks against it; ``evidence`` is for the log."""
         primary = self.keys.primary
         self._look(certain=True)
@@ -104,7 +99,7 @@ class Succession:
             if self.gone < self.keys.patience / 2 and not self._stalled():
                 age = self._lease_age()
                 evidence += f", bail renouvelé il y a plus de {age} s"
-            if obstacle := next(self._obstacles(age), ""):
+            if obstacle := next(self._obstacles(age, silent=silent), ""):
                 self._say(obstacle, evidence)
                 return
             self.call("/kv/txn", self.keys.takeover(self.name))
@@ -114,7 +109,7 @@ class Succession:
             self._say("verrou pris" if taken else "le verrou ou /sync vient de changer", evidence)
         self.silent = self.gone = 0.0
 
-    def _obstacles(self, age: int | None) -> Iterator[str]:
+    def _obstacles(self, age: int | None, *, silent: bool) -> Iterator[str]:
         """Yield why the primary is left to its lease, in French; others are asked last.
 
         ``age`` is that of the lease, which does not count when nobody is there to renew it, nor
@@ -134,6 +129,9 @@ class Succession:
             yield "un réplica synchrone préféré passe d'abord"
         if age is not None and age < int(config["loop_wait"]) + LATE_SECONDS:
             yield "lien coupé entre nous, ou Patroni est à l'œuvre"
+        commits = silent and touched_within(WAL_RECEIVED, keys.patience)
+        if commits and age is not None and age < keys.long_patience:
+            yield "son WAL arrive encore : peut-être seulement surchargé"
         if why := self.ask(self.name, "/replica"):
             yield f"{self.name} ne peut pas prendre sa place ({why})"
 

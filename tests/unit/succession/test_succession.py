@@ -230,11 +230,12 @@ def test_stall_that_ends_in_time(monkeypatch):
 
 
 def test_silent_primary_that_still_commits(monkeypatch):
-    """It has five times the patience."""
+    """Its lease may be late by five times the patience."""
     monitor_sees(monkeypatch, WAL_RECEIVED)
     lab = Lab()
-    lab.suffer(MUTE, 9.5)
+    lab.suffer(MUTE, 60)
     assert lab.holder == "pg1"
+    lab.etcd.left = 9
     lab.suffer(MUTE, 1)
 
     assert lab.holder == "pg2"

@@ -6,8 +6,8 @@ local certain = { L7STS = true, L4CON = true, L4TOUT = true }
 
 core.event_sub({ "SERVER_CHECK" }, function(_, event)
     local server, health = event.reference, event.check.health
-    -- Un seul contrôle raté ne change rien.
-    if event.check.result ~= "FAILED" or health.cur > health.fall - 2 then
+    -- Un seul contrôle raté ne change rien ; à zéro, HAProxy le déclare perdu lui-même.
+    if event.check.result ~= "FAILED" or health.cur == 0 or health.cur > health.fall - 2 then
         return
     end
     if certain[event.check.reason.short] then

@@ -20,8 +20,9 @@ PERIOD_SECONDS = 2.0
 LOGIN_SECONDS = 1800
 # Refusals of a server that is full: the standby would soon be as full.
 BUSY = re.compile("too many clients|connection slots|out of (shared )?memory")
-# Beyond wal_sender_timeout (patroni.yml), after which a working walsender drops a silent standby.
-WALSENDER_SECONDS = 12
+# With the patience that follows, well beyond wal_sender_timeout (patroni.yml): by then a working
+# walsender has dropped a silent standby.
+WALSENDER_SECONDS = 3
 STATE = """
 SELECT pg_is_in_recovery() AS standby,
     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()

@@ -127,13 +127,18 @@ class Succession:
             yield f"{self.name} n'est jamais promu (priorité 0)"
         if self._late() < sum(keys.priority(name) > mine for name in keys.heirs):
             yield "un réplica synchrone préféré passe d'abord"
-        if age is not None and age < int(config["loop_wait"]) + LATE_SECONDS:
-            yield "lien coupé entre nous, ou Patroni est à l'œuvre"
-        commits = silent and touched_within(WAL_RECEIVED, keys.patience)
-        if commits and age is not None and age < keys.long_patience:
-            yield "son WAL arrive encore : peut-être seulement surchargé"
+        if age is not None:
+            yield from self._alive(age, silent=silent)
         if why := self.ask(self.name, "/replica"):
             yield f"{self.name} ne peut pas prendre sa place ({why})"
+
+    def _alive(self, age: int, *, silent: bool) -> Iterator[str]:
+        """Yield why a lease of this age is not abandoned."""
+        keys = self.keys
+        if age < int(keys.json("config")["loop_wait"]) + LATE_SECONDS:
+            yield "lien coupé entre nous, ou Patroni est à l'œuvre"
+        if silent and age < keys.long_patience and touched_within(WAL_RECEIVED, keys.patience):
+            yield "son WAL arrive encore : peut-être seulement surchargé"
 
     def _lease_age(self) -> int:
         """Return since when, at least, the primary has not renewed its lease (whole seconds)."""

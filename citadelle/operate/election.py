@@ -112,3 +112,10 @@ def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str]
     dcs.write(
         etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
     )
+
+
+def release_empty(cluster: Cluster) -> None:
+    """End the quarantine of nodes that have no data to keep: their machine was replaced."""
+    if held := {*dcs.read(cluster).below(dcs.QUARANTINE)}:
+        empty = (held & {*cluster.pg}) - {*_identifiers(cluster)}
+        dcs.delete(cluster, *(dcs.QUARANTINE + node for node in empty))

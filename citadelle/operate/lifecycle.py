@@ -71,6 +71,7 @@ def up(cluster: Cluster) -> Steps:
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
     backups.open_repository(cluster, steps)
+    election.release_empty(cluster)
     if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
         raise CitadelleError("\n".join(f"{line}." for line in held))
     if _unready(Patroni(cluster)):
@@ -124,6 +125,12 @@ def suspend_strict(cluster: Cluster) -> None:
     if cluster.settings.synchronous_strict == "oui":
         Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
         console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
+
+
+def resume_strict(cluster: Cluster) -> None:
+    """Undo `suspend_strict`, once a replica streams."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
 
 
 def stop_postgres(cluster: Cluster) -> None:

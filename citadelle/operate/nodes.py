@@ -26,6 +26,7 @@ from citadelle.model.roles import Role
 from citadelle.operate import (
     backups,
     containers,
+    election,
     etcd_leader,
     etcd_member,
     journal,
@@ -147,6 +148,7 @@ def _start_copies(cluster: Cluster, before: Cluster, steps: Steps, new: Sequence
     lifecycle.read_rules(before)
     if new:
         with steps.step(f"{', '.join(new)} : démarrage"):
+            election.release_empty(cluster)
             recreate.apply(cluster, new)
 
 

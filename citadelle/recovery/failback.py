@@ -100,8 +100,7 @@ def run(  # what was asked, by whom it is confirmed
         rebuilt = _replicate(cluster, steps, known, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
         lifecycle.wait_settled(cluster)
-        if cluster.settings.synchronous_strict == "oui":
-            Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
+        lifecycle.resume_strict(cluster)
     before()
     done = _hand_over(cluster, steps)
     journal.forget(cluster.home)

@@ -87,6 +87,7 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
 
         advice = f"Voir « invoke logs --node {node} »."
         copying.wait(cluster, missing, node, lifecycle.REPLICAS_SECONDS, advice)
+    lifecycle.resume_strict(cluster)
 
 
 def _copied(keys: dcs.Keys, node: str) -> bool:

@@ -38,7 +38,7 @@ FILES = {
 COMMANDS = {
     "archive_library": "",
     "archive_cleanup_command": "",
-    "restore_command": "/usr/local/lib/citadelle/monitor/fetch-wal %f %p",
+    "restore_command": "/usr/local/lib/citadelle/monitor/fetch-wal %f %p || exit 1",
     "recovery_end_command": "",
     "ssl_passphrase_command": "",
     "shared_preload_libraries": "pg_stat_statements,pgaudit,announce",

@@ -111,6 +111,7 @@ def done(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     for name in steps:
         monkeypatch.setattr(lifecycle, name, lambda *_, name=name: found.append(name))
     monkeypatch.setattr(engine, "docker", lambda *argv, **_: found.append(argv[-1]))
+    monkeypatch.setattr(nodes.election, "release_empty", lambda _: None)
     monkeypatch.setattr(etcd_member, "root", lambda *_: None)
     monkeypatch.setattr(etcd_member, "replace", lambda _, node, __: found.append(f"quorum {node}"))
     monkeypatch.setattr(recreate, "outdated", lambda _: {"haproxy2", "pg1-gw"})

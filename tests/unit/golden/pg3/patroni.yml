@@ -199,7 +199,9 @@ postgresql:
   pg_ctl_timeout: 60
   recovery_conf:
     # Ne lit le dépôt que pour pg_rewind, ou pour un réplica à qui il manque du WAL.
-    restore_command: &fetch /usr/local/lib/citadelle/monitor/fetch-wal %f %p
+    # « exit 1 » : pendant un « invoke roll », une ancienne image n'a pas ce script, et le code 127
+    # arrêterait PostgreSQL.
+    restore_command: &fetch /usr/local/lib/citadelle/monitor/fetch-wal %f %p || exit 1
   # Commandes de promotion et d'arrêt : aucune.
   pre_promote: ""
   before_stop: ""

@@ -45,8 +45,8 @@ def test_old_version_is_refused(topology: Topology, door: Door, versions: tuple[
     places = door.places(topology)
     offered = _tls_hello.hello(OLD_SUITES, *versions)
     found = {place: _tls_hello.alert(door, place, offered) for place in places}
-    # pgBackRest beside PostgreSQL 18 only lacks a suite (config/backup/agent.conf.j2).
-    bare = door.server_plane == "backup" and topology.settings.pg_major != "17"
+    # pgBackRest 2.60 only lacks a suite (config/backup/agent.conf.j2).
+    bare = door.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
     assert set(found.values()) <= refusals
 

@@ -10,7 +10,6 @@ from typing import cast
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Demand, Door, Protocol
 from citadelle.model.inventory import PLANES
@@ -80,9 +79,9 @@ def _modern(cluster: Cluster) -> Finding:
     return judged(faults, good, _command(cluster, "-tls1_3"))
 
 
-def _refusal(cluster: Cluster, door: Door) -> str:
-    """Return what a door says to TLS 1.2; pgBackRest beside PostgreSQL 18 only lacks its suites."""
-    bare = door.server_plane == "backup" and cluster.settings.pg_major != images.DEBIAN_MAJOR
+def _refusal(door: Door) -> str:
+    """Return what a door says to TLS 1.2; pgBackRest 2.60 only lacks its suites."""
+    bare = door.server_plane == "backup"
     return "PROTOCOL_VERSION|HANDSHAKE_FAILURE" if bare else "PROTOCOL_VERSION"
 
 
@@ -93,9 +92,9 @@ def _no_downgrade(cluster: Cluster) -> Finding:
     faults = [
         f"{entrance} : {reason or 'accepté'}"
         for entrance, reason in found.items()
-        if not re.search(_refusal(cluster, entrance.door), reason)
+        if not re.search(_refusal(entrance.door), reason)
     ]
-    good = f"{len(found)} portes : TLS 1.2 et antérieurs refusés (alerte protocol_version)"
+    good = f"{len(found)} portes : TLS 1.2 et antérieurs refusés par une alerte TLS"
     return judged(faults, good, _command(cluster, "-tls1_2"))
 
 

@@ -248,6 +248,7 @@ def test_everything_is_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     for (module, undo), kind in zip(repairs, seen, strict=True):
         monkeypatch.setattr(module, undo, lambda f, k=kind: seen[k].update(getattr(f, k)))
+    monkeypatch.setattr(mend.faults_stalls, "unblock", lambda _: None)
 
     assert mend.everything(CLUSTER) == []
     assert seen["touched"] == set(ORDER)

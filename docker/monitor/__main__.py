@@ -44,7 +44,7 @@ def main() -> None:
     probe, readers, etcd = Probe(node), Readers(node), node.settings["etcd3"]
     repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(readers))
     health = Health(Etcd(etcd).call, probe, readers, repair)
-    jobs = (probe.turn, readers.turn, health.turn, Archive(probe).turn)
+    jobs = (probe.turn, readers.turn, health.turn, Archive(probe, Etcd(etcd).call).turn)
     for turn in (*jobs, lambda: repair.turn(health.keys)):
         threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()
     ended.wait()

@@ -6,11 +6,18 @@ import json
 import logging
 import re
 import subprocess
+import time
+from collections.abc import Callable
+from typing import Any
+
+from succession.keys import read
 
 from monitor.node import PGDATA, control_data
 from monitor.probe import Probe
 
 PERIOD_SECONDS, RETRY_SECONDS = 2.0, 30.0
+# For so long none of the missing segments must have arrived; the second, while a node returns.
+QUIET_SECONDS, RETURN_SECONDS = 10, 120
 SEGMENT = re.compile(r"[0-9A-F]{24}")
 
 
@@ -36,31 +43,58 @@ def missing(timeline: int) -> list[str]:
     archive = json.loads(_pgbackrest("info", "--output=json"))[0]["archive"][-1]
     for folder in {name[:16] for name in here}:
         listed = _pgbackrest("repo-ls", f"archive/main/{archive['id']}/{folder}")
-        here -= {line.partition("-")[0] for line in listed.splitlines()}
+        # A push that was killed leaves its temporary file.
+        here -= {line.partition("-")[0] for line in listed.split() if not line.endswith(".tmp")}
     # Older ones have expired.
     return sorted(name for name in here if archive["min"] and name > archive["min"])
 
 
-class Archive:
-    """Run in a thread of its own: the repository may be away."""
+def _timeline() -> int:
+    data = control_data()
+    # The second, until the first checkpoint after the promotion.
+    names = ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")
+    return max(int(data[name]) for name in names)
 
-    def __init__(self, probe: Probe) -> None:
-        self.probe, self._done = probe, False
+
+class Archive:
+    """Run in a thread of its own: the repository may be away.
+
+    The former primary goes first: two who push one segment at once write to the same file.
+    """
+
+    def __init__(self, probe: Probe, call: Callable[..., Any]) -> None:
+        self.probe, self.call, self._done = probe, call, False
+        self._missing: list[str] = []
+        self._changed = 0.0
 
     def turn(self) -> float:
-        """Do it once after each promotion; return the seconds until the next look."""
+        """Work until none is missing since the promotion; return the seconds to the next look."""
         if not self.probe.served:
-            self._done = False
+            self._done, self._missing = False, []
         elif not self._done and self.probe.node.archives:
-            data = control_data()
             try:
-                # The second, until the first checkpoint after the promotion.
-                names = ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")
-                for name in missing(max(int(data[name]) for name in names)):
-                    _pgbackrest("--no-archive-async", "archive-push", f"{PGDATA}/pg_wal/{name}")
-                    logging.info("segment %s archivé à la place de l'ancien primaire", name)
+                self._complete()
             except (subprocess.CalledProcessError, LookupError) as error:
                 logging.info("WAL de l'ancien primaire : le dépôt ne le prend pas (%r)", error)
+                self._missing = []
                 return RETRY_SECONDS
-            self._done = True
         return PERIOD_SECONDS
+
+    def _complete(self) -> None:
+        names = missing(_timeline())
+        if names != self._missing:
+            self._missing, self._changed = names, time.monotonic()
+        self._done, quiet = not names, time.monotonic() - self._changed
+        for name in names:
+            if quiet < (RETURN_SECONDS if self._returning() else QUIET_SECONDS):
+                return
+            _pgbackrest("--no-archive-async", "archive-push", f"{PGDATA}/pg_wal/{name}")
+            logging.info("segment %s archivé à la place de l'ancien primaire", name)
+
+    def _returning(self) -> bool:
+        """Tell whether another node stops or recovers: it then archives what it has."""
+        node = self.probe.node
+        return any(
+            name != node.name and (row.get("role"), row.get("state")) != ("replica", "running")
+            for name, row in read(self.call, node.prefix).below("members/").items()
+        )

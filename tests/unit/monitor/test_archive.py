@@ -1,0 +1,42 @@
+"""Which of the former primary's segments its successor archives, and when."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+from monitor import archive
+
+from tests.unit.succession_lab import PREFIX, Etcd
+
+REPLICA = {"role": "replica", "state": "running"}
+EXPIRED, ARCHIVED, CUT, UNSENT, PARTIAL = (f"{1:08X}{n:016X}" for n in range(1, 6))
+
+
+@pytest.mark.parametrize(("former", "due"), [(REPLICA, 10), ({"state": "stopped"}, 120)])
+def test_whole_segments_that_nobody_else_sends(monkeypatch, tmp_path, former, due):
+    """Also one whose push was killed halfway."""
+    status = tmp_path / "pg_wal/archive_status"
+    status.mkdir(parents=True)
+    (status.parent / "00000002.history").write_text("1\t0/5000A00\tno recovery target\n")
+    for name in (EXPIRED, ARCHIVED, CUT, UNSENT, PARTIAL):
+        (status / f"{name}.done").touch()
+    files, pushed, now = [f"{ARCHIVED}-a.zst", f"{CUT}-b.zst.pgbackrest.tmp"], [], 0
+
+    def pgbackrest(*words):
+        if "archive-push" in words:
+            files.append(f"{words[-1][-24:]}-c.zst")
+            pushed.append((words[-1][-24:], now))
+        info = [{"archive": [{"id": "17-1", "min": ARCHIVED}]}]
+        return json.dumps(info) if "info" in words else "\n".join(files)
+
+    monkeypatch.setattr(archive, "PGDATA", tmp_path)
+    monkeypatch.setattr(archive, "_pgbackrest", pgbackrest)
+    monkeypatch.setattr(archive, "_timeline", lambda: 2)
+    monkeypatch.setattr(archive, "time", SimpleNamespace(monotonic=lambda: now))
+    node = SimpleNamespace(name="pg2", prefix=PREFIX, archives=True)
+    etcd = Etcd(members_pg1=former, members_pg3=REPLICA)
+    job = archive.Archive(SimpleNamespace(served=True, node=node), etcd.call)
+    for _ in range(100):
+        now += job.turn()
+
+    assert pushed == [(CUT, due), (UNSENT, due)]

@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients.patroni import Patroni
-from citadelle.model import env_file
+from citadelle.model import env_file, passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.operate import containers
@@ -30,7 +30,7 @@ def _secrets() -> dict[str, str]:
         found = env_file.load(current_home().env_file).secrets()
     except CitadelleError:
         return {}
-    return {secret.reveal(): name for name, secret in found.items()}
+    return {form: name for name, one in found.items() for form in passwords.written(one.reveal())}
 
 
 @pytest.hookimpl(hookwrapper=True)

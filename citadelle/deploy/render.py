@@ -15,6 +15,7 @@ from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
+from citadelle.model import passwords
 from citadelle.model.roles import Container, Role
 from citadelle.model.topology import Topology
 
@@ -93,13 +94,15 @@ TEMPLATES = {
 @cache
 def _environment() -> Environment:
     # Configuration files, not HTML: escaping would corrupt them.
-    return Environment(  # noqa: S701
+    found = Environment(  # noqa: S701
         loader=FileSystemLoader([ROOT / "config", ROOT / "docker"]),
         undefined=StrictUndefined,
         keep_trailing_newline=True,
         trim_blocks=True,
         lstrip_blocks=True,
     )
+    found.filters.update(pgpass=passwords.pgpass, userlist=passwords.userlist)
+    return found
 
 
 def template(name: str, **values: object) -> str:

@@ -31,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
+from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 
@@ -73,9 +74,11 @@ def base64_forms(secret: bytes) -> Iterator[bytes]:
 
 
 def forms(secret: bytes) -> frozenset[bytes]:
-    """Return the ways in which a secret may be written: raw, base64, URL-encoded."""
+    """Return the ways in which a secret may be written: raw, escaped, base64, URL-encoded."""
     encoded = {quote(secret, safe=""), quote_plus(secret, safe="")}
     encoded |= {ESCAPE.sub(lambda found: found[0].lower(), text) for text in encoded}
+    with suppress(UnicodeDecodeError):  # a canary may be any bytes
+        encoded |= {*passwords.written(secret.decode())}
     return frozenset({secret, *base64_forms(secret), *(text.encode() for text in encoded)})
 
 

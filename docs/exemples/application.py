@@ -103,7 +103,8 @@ def address(connection: psycopg.Connection) -> str:
 
 def run(home: Path) -> dict[str, object]:
     """Do everything and return what was seen."""
-    env = {key: value or "" for key, value in dotenv_values(home / ".env").items()}
+    written = dotenv_values(home / ".env", interpolate=False)
+    env = {key: value or "" for key, value in written.items()}
     ca, password = home / "build/pki/server/ca.crt", env["APP_PASSWORD"]
 
     def connect(service: str, attributes: str) -> psycopg.Connection:

@@ -10,9 +10,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
+from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import Certificate
 from citadelle.model.roles import UID, Role
+from citadelle.operate import accounts
 from tests.probes import minted
 
 # Even a killed run leaves nothing for long.
@@ -78,8 +80,9 @@ def _started(cluster: Cluster, plain: Plain) -> Plain:
     authority = minted.authority(cluster.home, "server").certificate
     plain.put("server.pem", minted.pem(pair))
     plain.put("ca.crt", authority.public_bytes(Encoding.PEM))
-    plain.put("pgpass", f"*:*:*:*:{s.app_password.reveal()}\n".encode())
-    role = f"CREATE ROLE \"{s.app_user}\" LOGIN PASSWORD '{s.app_password.reveal()}';"
+    plain.put("pgpass", f"*:*:*:*:{passwords.pgpass(s.app_password.reveal())}\n".encode())
+    verifier = accounts.verifier(s.app_user, s.app_password.reveal())
+    role = f"CREATE ROLE \"{s.app_user}\" LOGIN PASSWORD '{verifier}';"
     names = (s.app_database, DUMPED, RESTORED)
     databases = [f'CREATE DATABASE "{name}" OWNER "{s.app_user}";' for name in names]
     start = START.format(port=PORT, most=s.pg_max_connections)

@@ -10,6 +10,7 @@ from typing import Any
 
 from citadelle.clients import connect, engine
 from citadelle.clients.postgres import run_sql
+from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -49,6 +50,6 @@ def psql(topology: Topology, container: str, login: tuple[str, str], options: st
         CitadelleError: when psql fails, in its own words.
     """
     user, password = login
-    name, line = topology.container(container), f"*:*:*:{user}:{password}\n"
+    name, line = topology.container(container), f"*:*:*:{user}:{passwords.pgpass(password)}\n"
     argv = ("sh", "-c", PSQL, "sh", f"{options} user={user} gssencmode=disable", sql)
     return engine.execute(name, *argv, stdin=line.encode()).strip()

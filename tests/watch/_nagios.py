@@ -28,9 +28,10 @@ def check(cluster: Cluster, alert: str, password: str = "") -> int:
     assert service
     assert command
     assert address
+    password = password or cluster.settings.watch_password.reveal()
     macros = {
         "$USER1$": PLUGINS,
-        "$USER5$": password or cluster.settings.watch_password.reveal(),
+        "$USER5$": password.replace("'", "'\"'\"'"),
         "$HOSTADDRESS$": address[1],
         "$ARG1$": alert,
         f"/etc/nagios/{cluster.name}.crt": str(cluster.home.pki / "admin" / "ca.crt"),

@@ -15,6 +15,7 @@ import psycopg
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
+from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.operate import containers
@@ -168,7 +169,8 @@ def _verdict(
 def masked(cluster: Cluster, text: str) -> str:
     """Return the text without any secret of the settings, should a control have let one in."""
     for name, secret in cluster.settings.secrets().items():
-        text = text.replace(secret.reveal(), f"[{name}]")
+        for form in passwords.written(secret.reveal()):
+            text = text.replace(form, f"[{name}]")
     return text
 
 

@@ -52,7 +52,7 @@ def test_planted_secret_is_found(write: Callable[[bytes], bytes], name: str) -> 
 @pytest.mark.parametrize("odd", [b"a/b+c&d e%f=g?h", b"\xc3\xa9t\xc3\xa9 1234567890"])
 @every_form
 def test_secret_of_odd_letters_is_found(write: Callable[[bytes], bytes], odd: bytes) -> None:
-    """Today's alphabet needs no URL encoding; another one would."""
+    """A drawn secret needs no URL encoding; one that was typed may."""
     needles = dict.fromkeys(secret_scan.forms(odd), "X")
     assert secret_scan.search([("ici", [write(odd)])], needles).hits == (Hit("X", "ici"),)
 

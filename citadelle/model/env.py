@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import secrets
@@ -11,12 +10,10 @@ import string
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from dotenv import dotenv_values
-
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.model import env_file, migration, places
+from citadelle.model import env_file, env_lines, migration, places
 from citadelle.model.settings import FIELDS
 
 EXAMPLE, defaults = env_file.EXAMPLE, env_file.defaults
@@ -92,8 +89,8 @@ def complete(home: Home) -> tuple[list[str], list[str]]:
         return [], []
     env_file.refuse_lost(home.env_file, missing)
     place(home)
-    text, before = home.env_file.read_text(encoding="utf-8"), home.env_file.stat()
-    values = {k: v or "" for k, v in dotenv_values(home.env_file, interpolate=False).items()}
+    text, before = env_file.text(home.env_file), home.env_file.stat()
+    values = env_file.read(home.env_file).values
     renewed = migration.renewed(values) if retired else []
     missing += renewed
     text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
@@ -111,14 +108,11 @@ def change(home: Home, values: Mapping[str, str]) -> None:
     Raises:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
     """
-    text, before = home.env_file.read_text(encoding="utf-8"), home.env_file.stat()
-    line = re.compile(rf"^([ \t]*(?:export +)?({'|'.join(values)}) *=).*$", re.MULTILINE)
-    text = line.sub(lambda found: found[1] + values[found[2]], text)
-    found = dotenv_values(stream=io.StringIO(text), interpolate=False)
+    found, before = env_file.read(home.env_file).values, home.env_file.stat()
+    text = env_lines.changed(env_file.text(home.env_file), values)
     if absent := {name: value for name, value in values.items() if name not in found}:
         text += "\n" + fill(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
-    given = {key: known or "" for key, known in found.items()} | absent
-    env_file.parse(env_file.with_defaults(given))
+    env_file.parse(env_file.with_defaults({**found, **values}))
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
 
@@ -162,7 +156,7 @@ def fill(example: str, overrides: Mapping[str, str]) -> str:
     for line in example.splitlines(keepends=True):
         name, equals, _ = line.partition("=")
         if equals and name in overrides:
-            lines.append(f"{name}={overrides[name]}\n")
+            lines.append(env_lines.line(name, overrides[name]) + "\n")
         elif equals and name in FIELDS and FIELDS[name].metadata["kind"] == "secret":
             lines.append(f"{name}={draw()}\n")
         else:

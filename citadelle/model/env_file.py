@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import difflib
-import io
+import re
 import secrets
 import stat
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
-
-from dotenv.parser import parse_stream
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.model import migration
+from citadelle.model import env_lines, migration, spelling
 from citadelle.model.credentials import CREDENTIALS, KEPT
 from citadelle.model.rules import RULES
 from citadelle.model.settings import FIELDS, KINDS, Settings
@@ -35,25 +34,35 @@ def load(env_file: Path) -> Settings:
         CitadelleError: with every problem found, one line each, or when other accounts may
             read the file.
     """
-    values, problems = _open(env_file)
-    if not problems:
-        refuse_lost(env_file, FIELDS.keys() - values.keys())
+    found = read(env_file)
+    values = found.values
+    refuse_lost(env_file, FIELDS.keys() - values.keys())
     if migration.retired(values):
         # Never delivered: that takes a CA, which `invoke certs` issues once .env has real ones.
         values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
-    return _check(with_defaults(values), problems)
+    return parse(with_defaults(values), found.numbers)
 
 
 def defaults() -> dict[str, str]:
     """Return the values of ``.env.example``; a secret's is empty."""
-    return _read(EXAMPLE)[0]
+    return env_lines.read(EXAMPLE.read_text(encoding="utf-8")).values
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
     """Return the variables of any release as today's, with the defaults of those that lack."""
     known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
     given = migration.translated(values)
-    return known | migration.fitted(known | given) | given
+    return known | migration.fitted(_in_digits(known | given)) | given
+
+
+def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with their numbers in digits alone; a wrong one is refused later."""
+    found = dict(values)
+    for name in values:
+        if KINDS.get(name) == "integer":
+            with suppress(ValueError):
+                found[name] = str(FIELDS[name].metadata["parse"](values[name]))
+    return found
 
 
 def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
@@ -75,19 +84,25 @@ def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
     Raises:
         CitadelleError: when the file cannot be read, or lines of it cannot.
     """
-    values, problems = _open(env_file)
-    if problems:
-        raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
+    values = read(env_file).values
     return [name for name in FIELDS if name not in values], migration.retired(values)
 
 
-def parse(values: Mapping[str, str]) -> Settings:
-    """Check the variables given as text; raise CitadelleError as :func:`load` does."""
-    return _check(values, [])
+def read(env_file: Path) -> env_lines.Lines:
+    """Return the variables as they are written; CitadelleError for lines that cannot be read."""
+    content, guessed = _open(env_file)
+    found = env_lines.read(content, guessed=guessed)
+    _refuse(found.problems)
+    return found
 
 
-def _open(env_file: Path) -> tuple[dict[str, str], list[str]]:
-    """Return what :func:`_read` does, of a file that nobody else may read."""
+def text(env_file: Path) -> str:
+    """Return the text of the file, in whatever encoding and with whatever line ends."""
+    return _open(env_file)[0]
+
+
+def _open(env_file: Path) -> tuple[str, bool]:
+    """Return what :func:`spelling.decoded` does, of a file that nobody else may read."""
     if not env_file.is_file():
         raise CitadelleError(f"{env_file.name} absent : lancez « invoke env » pour le créer.")
     mode = stat.S_IMODE(env_file.stat().st_mode)
@@ -96,54 +111,49 @@ def _open(env_file: Path) -> tuple[dict[str, str], list[str]]:
             f"{env_file.name} est ouvert à d'autres comptes (mode {mode:04o}) : "
             f"lancez « chmod 600 {env_file} »."
         )
-    return _read(env_file)
-
-
-def _read(env_file: Path) -> tuple[dict[str, str], list[str]]:
-    """Return the variables of the file and the problems of its lines."""
-    values: dict[str, str] = {}
-    problems = []
     try:
-        text = env_file.read_text(encoding="utf-8")
-    except UnicodeDecodeError:
-        return {}, ["le fichier n'est pas du texte UTF-8 : réenregistrez-le"]
+        return spelling.decoded(env_file.read_bytes())
     except OSError as error:
         raise CitadelleError(
             f"{env_file} illisible ({error.strerror}) : est-ce bien votre compte ?"
         ) from None
-    with io.StringIO(text) as stream:
-        for binding in parse_stream(stream):
-            line = binding.original.line
-            if binding.error or (binding.key and binding.value is None):
-                problems.append(f"ligne {line} illisible (attendu : NOM=valeur)")
-            elif binding.key in values:
-                problems.append(f"ligne {line} : {binding.key} est défini deux fois")
-            elif binding.key and binding.value is not None:
-                values[binding.key] = binding.value
-    return values, problems
 
 
-def _check(values: Mapping[str, str], problems: list[str]) -> Settings:
-    problems += _unknown(values)
+def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
+    """Check the variables given as text; raise CitadelleError as :func:`load` does.
+
+    ``lines`` says where a file has them.
+    """
+    lines = lines or {}
+    problems = [*_unknown(values, lines)]
     parsed: dict[str, object] = {}
     for name, field in FIELDS.items():
         if name not in values:
             problems.append(f"{name} manque (« invoke env » l'ajoute)")
             continue
         try:
-            parsed[field.name] = field.metadata["parse"](values[name].strip())
+            parsed[field.name] = field.metadata["parse"](values[name])
         except ValueError as problem:
-            problems.append(f"{name} : {problem}")
-    if not problems:
-        settings = Settings(**parsed)  # type: ignore[arg-type]  # each parser returns its field's type
-        problems = [problem for rule in RULES for problem in rule(settings)]
-    if problems:
-        raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
+            problems.append(f"{name} : {problem}{_where([name], lines)}")
+    _refuse(problems)
+    settings = Settings(**parsed)  # type: ignore[arg-type]  # each parser returns its field's type
+    broken = [problem for rule in RULES for problem in rule(settings)]
+    _refuse([problem + _where(re.findall(r"\w+", problem), lines) for problem in broken])
     return settings
 
 
-def _unknown(values: Mapping[str, str]) -> Iterator[str]:
+def _refuse(problems: Collection[str]) -> None:
+    if problems:
+        raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
+
+
+def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
+    found = sorted({lines[name] for name in names if name in lines})
+    return f" (ligne{'s' * (len(found) > 1)} {', '.join(map(str, found))})" if found else ""
+
+
+def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[str]:
     for name in sorted(set(values) - set(FIELDS)):
-        close = difflib.get_close_matches(name, FIELDS, n=1)
+        close = difflib.get_close_matches(name.upper(), FIELDS, n=1)
         hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
-        yield f"clé inconnue {name}{hint}"
+        yield f"clé inconnue {name}{hint}{_where([name], lines)}"

@@ -15,6 +15,7 @@ from typing import Any
 import yaml
 
 from citadelle.base.errors import CitadelleError
+from citadelle.model import spelling
 from citadelle.model.located import Machine
 from citadelle.model.network_variables import is_address, is_host_name
 
@@ -122,10 +123,10 @@ _Loader.add_constructor("tag:yaml.org,2002:map", _Loader.mapping)
 def load(file: Path) -> Places:
     """Read and check ``machines.yml``; CitadelleError with every problem found, one line each."""
     try:
-        return parse(file.read_text(encoding="utf-8"))
+        return parse(spelling.SPACES.sub(" ", spelling.decoded(file.read_bytes())[0]))
     except FileNotFoundError:
         raise CitadelleError(f"{FILE} absent : lancez « invoke env » pour le créer.") from None
-    except (OSError, UnicodeDecodeError) as error:
+    except OSError as error:
         raise CitadelleError(f"{file} illisible ({error}).") from None
 
 

@@ -3,20 +3,30 @@
 from __future__ import annotations
 
 import re
-import unicodedata
 from dataclasses import dataclass
 from datetime import time
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, available_timezones
+
+from citadelle.model.spelling import SYNONYMS, folded
 
 DAYS = ("lundi", "mardi", "mercredi", "jeudi", "vendredi", "samedi", "dimanche")
 # By the word of .env: pgBackRest's own.
 BACKUP_TYPES = {"complète": "full", "différentielle": "diff", "incrémentale": "incr"}
-CLOCK = r"(?P<hour>\d{1,2}) ?[h:] ?(?P<minute>\d{2})?(:(?P<second>\d{2}))?"
+# From here on, words are as `folded` leaves them.
+TYPES = {folded(word): kind for word, kind in BACKUP_TYPES.items()} | {"incrementielle": "incr"}
+TYPES |= {kind: kind for kind in BACKUP_TYPES.values()}
+CLOCK = r"(?P<hour>\d{1,2}) ?([h:]|heures?) ?(?P<minute>\d{2})?(:(?P<second>\d{2}))?"
+WEEKLY = rf"(le |chaque |tous les )?(?P<day>{'|'.join(DAYS)})s?"
 APPOINTMENT = re.compile(
-    rf"(?P<kind>{'|'.join(BACKUP_TYPES)}) (chaque jour|le (?P<day>{'|'.join(DAYS)})) à {CLOCK}"
+    rf"(?P<kind>{'|'.join(TYPES)}) (chaque jour|tous les jours|{WEEKLY}) (a )?{CLOCK}"
 )
-SPAN = re.compile(r"(\d{1,4}) (jour|semaine|mois|an)s?")
-LENGTHS = {"jour": 1, "semaine": 7, "mois": 31, "an": 366}
+LENGTHS = {
+    **dict.fromkeys(("jour", "j", "day", "d"), 1),
+    **dict.fromkeys(("semaine", "sem", "week", "w"), 7),
+    **dict.fromkeys(("mois", "month"), 31),
+    **dict.fromkeys(("an", "annee", "year"), 366),
+}
+SPAN = re.compile(rf"(\d{{1,4}}) ?({'|'.join(LENGTHS)})s?")
 
 
 @dataclass(frozen=True)
@@ -34,7 +44,7 @@ class Appointment:
 
 def schedule(text: str) -> tuple[Appointment, ...]:
     """Return the appointments of BACKUP_SCHEDULE; ValueError, in French, for a wrong one."""
-    found = tuple(_appointment(" ".join(item.split())) for item in text.split(",") if item.strip())
+    found = tuple(_appointment(item.strip()) for item in re.split("[,;]", text) if item.strip())
     if "full" not in {one.kind for one in found}:
         raise ValueError("aucune sauvegarde « complète » : les autres s'appuient sur elle")
     return found
@@ -42,8 +52,8 @@ def schedule(text: str) -> tuple[Appointment, ...]:
 
 def drill(text: str) -> Appointment | None:
     """Return the appointment of BACKUP_DRILL, a full backup's; None for « jamais »."""
-    words = " ".join(text.split())
-    if words == "jamais":
+    words = folded(text)
+    if SYNONYMS.get(words, words) in ("jamais", "non"):
         return None
     try:
         return _appointment(f"complète {words}")
@@ -54,11 +64,11 @@ def drill(text: str) -> Appointment | None:
 
 
 def _appointment(text: str) -> Appointment:
-    found = APPOINTMENT.fullmatch(unicodedata.normalize("NFC", text))
+    found = APPOINTMENT.fullmatch(folded(text))
     if found is None:
         raise ValueError(f"« {text} » : attendu « complète le dimanche à 2 h », ou « chaque jour »")
     day = DAYS.index(found["day"]) if found["day"] else None
-    return Appointment(BACKUP_TYPES[found["kind"]], day, _clock(found))
+    return Appointment(TYPES[found["kind"]], day, _clock(found))
 
 
 def _clock(found: re.Match[str]) -> time:
@@ -66,12 +76,14 @@ def _clock(found: re.Match[str]) -> time:
     try:
         return time(hour, minute, second)
     except ValueError:
-        raise ValueError(f"« {found[0]} » : cette heure n'existe pas") from None
+        raise ValueError(
+            f"« {found.string[found.start('hour') :]} » : cette heure n'existe pas"
+        ) from None
 
 
 def span(text: str) -> int:
     """Return « 4 semaines » in days; a month has 31, so that none is too short."""
-    found = SPAN.fullmatch(text)
+    found = SPAN.fullmatch(folded(text))
     if found is None or not int(found[1]):
         raise ValueError(f"« {text} » : attendu « 30 jours », « 4 semaines », « 3 mois », « 1 an »")
     return int(found[1]) * LENGTHS[found[2]]
@@ -82,4 +94,6 @@ def zone(text: str) -> str:
     try:
         return ZoneInfo(text).key
     except (ValueError, OSError, LookupError):
+        if known := [name for name in available_timezones() if name.lower() == folded(text)]:
+            return known[0]
         raise ValueError(f"« {text} » : fuseau inconnu (exemples : Europe/Paris, UTC)") from None

@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 from citadelle.model import network_variables as net
 from citadelle.model import variables as v
 from citadelle.model.planning import Appointment
+from citadelle.model.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.variables import Secret
 
 # A pooler's connections for its lookups of passwords: each takes a round trip to the primary.
@@ -67,11 +68,11 @@ class Settings:
     app_locale: str = v.locale()
     extra_databases: tuple[str, ...] = v.databases()
     postgres_user: str = v.user()
-    postgres_password: Secret = v.secret()
+    postgres_password: Secret = v.secret(patroni_role=True)
     replicator_user: str = v.user()
-    replicator_password: Secret = v.secret()
+    replicator_password: Secret = v.secret(patroni_role=True)
     rewind_user: str = v.user()
-    rewind_password: Secret = v.secret()
+    rewind_password: Secret = v.secret(patroni_role=True)
     app_user: str = v.user()
     app_password: Secret = v.secret()
     monitoring_user: str = v.user()
@@ -85,24 +86,24 @@ class Settings:
     haproxy_admin_user: str = v.user()
     haproxy_admin_password: Secret = v.secret()
     watch_user: str = v.user()
-    watch_password: Secret = v.secret()
-    etcd_root_password: Secret = v.secret()
-    etcd_patroni_password: Secret = v.secret()
+    watch_password: Secret = v.secret(bcrypt=True)
+    etcd_root_password: Secret = v.secret(bcrypt=True)
+    etcd_patroni_password: Secret = v.secret(bcrypt=True)
     backup_key: Secret = v.secret()
 
-    cert_days: int = v.integer(2, 397)
-    cert_renew_days: int = v.integer(1, 200)
-    ca_days: int = v.integer(30, 7300)
+    cert_days: int = v.integer(2, 397, DAYS)
+    cert_renew_days: int = v.integer(1, 200, DAYS)
+    ca_days: int = v.integer(30, 7300, DAYS)
 
-    patroni_ttl: int = v.integer(20, 300)
-    patroni_loop_wait: int = v.integer(1, 60)
-    patroni_retry_timeout: int = v.integer(3, 60)
+    patroni_ttl: int = v.integer(20, 300, SECONDS)
+    patroni_loop_wait: int = v.integer(1, 60, SECONDS)
+    patroni_retry_timeout: int = v.integer(3, 60, SECONDS)
     pg_major: str = v.choice("17", "18")
     pg_extensions: tuple[str, ...] = v.packages()
     pg_max_connections: int = v.integer(50, 5000)
-    pg_memory_mb: int = v.integer(1024, 4194304)
-    pg_shared_buffers_mb: int = v.integer(16, 1048576)
-    pg_temp_files_mb: int = v.integer(64, 4194304)
+    pg_memory_mb: int = v.integer(1024, 4194304, MB)
+    pg_shared_buffers_mb: int = v.integer(16, 1048576, MB)
+    pg_temp_files_mb: int = v.integer(64, 4194304, MB)
     pg_settings: tuple[tuple[str, str], ...] = v.pg_settings()
     pgbouncer_pool_size: int = v.integer(1, 1000)
     pgbouncer_sessions: int = v.integer(1, 999)
@@ -111,7 +112,7 @@ class Settings:
 
     haproxy_ro_preference: str = v.choice("locale", "toutes")
     haproxy_ro_primary: str = v.choice("jamais", "secours")
-    haproxy_ro_max_lag_mb: int = v.integer(1, 1048576)
+    haproxy_ro_max_lag_mb: int = v.integer(1, 1048576, MB)
 
     pooling: str = v.choice("souple", "strict")
     cancel_requests: str = v.choice("souple", "strict")
@@ -119,12 +120,12 @@ class Settings:
     haproxy_clients_per_address: int = v.integer(0, 4000)
     pgbouncer_clients_per_address: int = v.integer(2, 50000)
     connections_per_second: int = v.integer(5, 10000)
-    haproxy_idle_minutes: int = v.integer(1, 34560)  # 24 days: HAProxy counts no further
+    haproxy_idle_minutes: int = v.integer(1, 34560, MINUTES)  # 24 days: HAProxy counts no further
 
     trace_reads: tuple[str, ...] = v.tables()
     trace_writes: tuple[str, ...] = v.tables()
-    log_days: int = v.integer(1, 3660)
-    log_max_mb: int = v.integer(200, 1048576)
+    log_days: int = v.integer(1, 3660, DAYS)
+    log_max_mb: int = v.integer(200, 1048576, MB)
     syslog_address: str = net.address(optional=True)
     syslog_port: int = v.port("collecteur")
     syslog_name: str = net.host_name()
@@ -144,15 +145,15 @@ class Settings:
     alert_webhook_token: Secret | None = v.password()
     alert_ca: str = v.text()
 
-    succession_seconds: int = v.integer(0, 300)
+    succession_seconds: int = v.integer(0, 300, SECONDS)
 
     backup_schedule: tuple[Appointment, ...] = v.schedule()
     backup_drill: Appointment | None = v.drill()
     backup_verify: Appointment | None = v.drill()
     backup_keep: int = v.span()
-    backup_archive_seconds: int = v.integer(10, 3600)
-    backup_min_free_mb: int = v.integer(0, 999999999)
-    backup_queue_mb: int = v.integer(64, 1048576)
+    backup_archive_seconds: int = v.integer(10, 3600, SECONDS)
+    backup_min_free_mb: int = v.integer(0, 999999999, MB)
+    backup_queue_mb: int = v.integer(64, 1048576, MB)
     backup_copy_address: str = net.address(optional=True)
     backup_copy_port: int = v.port("copie", low=1)
     backup_s3_address: str = net.address(optional=True)

@@ -11,15 +11,10 @@ from collections.abc import Callable, Collection
 from dataclasses import field
 from typing import Any
 
-from citadelle.model import hba, planning, tuning
+from citadelle.model import hba, passwords, planning, quantities, spelling, tuning
 
-# 128 bits with the 64-letter alphabet of `env.py` take 22 letters; 20 is the floor that the
-# project asks of secrets chosen by hand.
-SECRET_MIN_LENGTH = 20
 # Of a password that others chose: a shorter one would be found by chance wherever it is sought.
 PASSWORD_MIN_LENGTH = 8
-# Letters that need no quoting in .env, YAML, SQL, INI files and URLs.
-SECRET_ALPHABET = re.compile(r"[A-Za-z0-9._~-]+")
 NAME_LENGTH = 31
 # Of Docker's objects: parts of a repository's name are parted by one letter (OCI distribution
 # specification 1.1, « Pulling manifests »).
@@ -37,8 +32,6 @@ SECOND, READER = "_bis", "_lecture"
 WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
 # Debian Policy, 5.6.7, after « postgresql-17- ».
 PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]{0,60}[a-z0-9])?")
-# The order of bytes, or a language and its variants (BCP 47), as ICU takes them.
-LOCALE = re.compile(r"C|[a-z]{2,3}(-[A-Za-z0-9]{1,8})*")
 
 
 class Secret:
@@ -61,14 +54,25 @@ class Secret:
         return "<secret>"
 
 
-def kind(name: str, parse: Callable[[str], object]) -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a dataclass field that is read by ``parse``."""
-    return field(metadata={"kind": name, "parse": parse})
+def kind(name: str, parse: Callable[[str], object], *, verbatim: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a dataclass field that is read by ``parse``.
+
+    Unless ``verbatim``, a value first loses what a word processor did to it; a secret, only what
+    is around it.
+    """
+
+    def read(value: str) -> object:
+        if verbatim:
+            return parse(value.strip())
+        bare = spelling.unquoted(value)
+        return parse(bare if name == "secret" else spelling.plain(bare))
+
+    return field(metadata={"kind": name, "parse": read, "verbatim": verbatim})
 
 
 def listed(value: str) -> tuple[str, ...]:
-    """Return the items of a comma-separated list, possibly none."""
-    return tuple(item.strip() for item in value.split(",") if item.strip())
+    """Return the items of a list parted by commas or semicolons, possibly none."""
+    return tuple(item.strip() for item in re.split("[,;]", value) if item.strip())
 
 
 def cluster() -> Any:  # noqa: ANN401  # a dataclass field
@@ -119,13 +123,7 @@ def packages() -> Any:  # noqa: ANN401  # a dataclass field
 
 def locale() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for how texts are sorted."""
-
-    def parse(value: str) -> str:
-        if not LOCALE.fullmatch(value):
-            raise ValueError(f"« {value} » refusé : une langue (fr-FR, de-CH…), ou C")
-        return value
-
-    return kind("locale", parse)
+    return kind("locale", spelling.locale)
 
 
 def _sql_name(value: str, reserved: Collection[str]) -> str:
@@ -141,7 +139,7 @@ def _sql_name(value: str, reserved: Collection[str]) -> str:
 
 def text() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a free text, which may be empty."""
-    return kind("text", str)
+    return kind("text", str, verbatim=True)
 
 
 def word() -> Any:  # noqa: ANN401  # a dataclass field
@@ -168,16 +166,11 @@ def image() -> Any:  # noqa: ANN401  # a dataclass field
     return kind("text", parse)
 
 
-def secret() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for a secret of at least SECRET_MIN_LENGTH safe letters."""
+def secret(*, bcrypt: bool = False, patroni_role: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a secret, which ``bcrypt`` may hash or Patroni give to a role."""
 
     def parse(value: str) -> Secret:
-        if len(value) < SECRET_MIN_LENGTH:
-            raise ValueError(f"secret trop court ({len(value)} < {SECRET_MIN_LENGTH} caractères)")
-        if not SECRET_ALPHABET.fullmatch(value):
-            raise ValueError("secret refusé : lettres, chiffres et « . _ ~ - » seulement")
-        if len(set(value)) < SECRET_MIN_LENGTH // 2:
-            raise ValueError("secret trop faible (trop peu de caractères différents)")
+        passwords.check(value, bcrypt=bcrypt, patroni_role=patroni_role)
         return Secret(value)
 
     return kind("secret", parse)
@@ -191,12 +184,12 @@ def password() -> Any:  # noqa: ANN401  # a dataclass field
             raise ValueError(f"trop court ({len(value)} < {PASSWORD_MIN_LENGTH} caractères)")
         return Secret(value) if value else None
 
-    return kind("password", parse)
+    return kind("password", parse, verbatim=True)
 
 
-def integer(low: int, high: int) -> Any:  # noqa: ANN401  # a dataclass field
+def integer(low: int, high: int, unit: quantities.Unit = quantities.COUNT) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a whole number within bounds, both included."""
-    return kind("integer", lambda value: _bounded(value, low, high))
+    return kind("integer", lambda value: quantities.whole(value, low, high, unit))
 
 
 def port(place: str, low: int = 1024) -> Any:  # noqa: ANN401  # a dataclass field
@@ -211,7 +204,7 @@ def ports(place: str) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for comma-separated TCP ports of one place, at least one."""
     return kind(
         f"port/{place}",
-        lambda value: tuple(_bounded(item.strip(), 1, 65535) for item in value.split(",")),
+        lambda value: tuple(_bounded(item.strip(), 1, 65535) for item in re.split("[,;]", value)),
     )
 
 
@@ -223,13 +216,7 @@ def _bounded(value: str, low: int, high: int) -> int:
 
 def choice(*choices: str) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for one of the given words."""
-
-    def parse(value: str) -> str:
-        if value not in choices:
-            raise ValueError(f"« {value} » refusé (choix : {', '.join(choices)})")
-        return value
-
-    return kind("choice", parse)
+    return kind("choice", lambda value: spelling.chosen(value, choices))
 
 
 ALL_TABLES = "toutes"
@@ -241,8 +228,10 @@ def tables() -> Any:  # noqa: ANN401  # a dataclass field
 
     def parse(value: str) -> tuple[str, ...]:
         items = listed(value)
+        if tuple(map(spelling.folded, items)) == (ALL_TABLES,):
+            return (ALL_TABLES,)
         for item in items:
-            if items != (ALL_TABLES,) and not TABLE.fullmatch(item):
+            if not TABLE.fullmatch(item):
                 raise ValueError(f"« {item} » refusé : « {ALL_TABLES} », ou schema.table")
         return items
 

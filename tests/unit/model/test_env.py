@@ -11,10 +11,9 @@ from dotenv import dotenv_values
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import env, env_file, rules_places
+from citadelle.model import env, env_file, passwords, rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
-from citadelle.model.variables import SECRET_ALPHABET, SECRET_MIN_LENGTH
 from tests.laboratory import NODES
 
 EXAMPLE = env.EXAMPLE.read_text(encoding="utf-8")
@@ -110,8 +109,8 @@ def test_secret_is_long_and_safe(name: str) -> None:
     """Twenty letters at least, none that needs quoting."""
     value = filled()[name] or ""
 
-    assert len(value) >= SECRET_MIN_LENGTH
-    assert SECRET_ALPHABET.fullmatch(value)
+    assert len(value) >= passwords.MIN_LENGTH
+    assert passwords.PLAIN.fullmatch(value)
 
 
 def test_overrides_stand_in_place() -> None:

@@ -83,9 +83,9 @@ def test_private_file_is_read(path: Path, mode: int) -> None:
 
 
 def test_file_that_is_not_text(tmp_path: Path) -> None:
-    """A .env in another encoding is refused in French, not with a traceback."""
+    """The accent of a password, in an encoding that can only be guessed."""
     path = tmp_path / ".env"
-    path.write_bytes(b"CLUSTER_NAME=\xe9\n")
+    path.write_bytes(b"ALERT_MAIL_PASSWORD=d\xe9j\xe0-vu-ici\n")
     path.chmod(0o600)
     with pytest.raises(CitadelleError, match="UTF-8"):
         env_file.load(path)

@@ -65,7 +65,7 @@ def test_unknown_key_is_refused(name: str, hint: str) -> None:
         ("APP_DATABASE", "postgres", "nom réservé"),
         ("APP_DATABASE", "pgbouncer", "nom réservé"),
         ("APP_DATABASE", "sameuser", "nom réservé"),
-        ("APP_LOCALE", "fr_FR.UTF-8", "une langue"),
+        ("APP_LOCALE", "fr_FR.ISO-8859-1", "une langue"),
         ("REMOTE_REPLICATION", "quorum", "(choix : asynchrone, secours, synchrone)"),
         ("HAPROXY_RW_PUBLISHED_PORTS", "5000,", "n'est pas un nombre entre 1 et"),
         ("BIND_ADDRESS", "localhost", "n'est pas une adresse IPv4"),

@@ -74,14 +74,11 @@ def test_secret_serves_once(name: str) -> None:
         ("", "secret trop court (0 < 20 caractères)"),
         ("kT7.bQ2~mX9_zR4-pL6", "secret trop court (19 < 20 caractères)"),
         (WEAK, "secret trop faible"),
-        ("kT7 bQ2 mX9 zR4 pL6 wN8", "secret refusé"),
-        ("kT7'bQ2'mX9'zR4'pL6'wN8", "secret refusé"),
-        ("kT7$bQ2$mX9$zR4$pL6$wN8", "secret refusé"),
         ("kT7ébQ2émX9ézR4épL6éwN8", "secret refusé"),
     ],
 )
 def test_poor_secret_is_refused(value: str, reason: str) -> None:
-    """Long, varied, and of letters that need no quoting anywhere."""
+    """Long, varied, and of letters that every component reads alike."""
     assert reason in refusal(APP_PASSWORD=value)
 
 
@@ -112,7 +109,7 @@ def test_secret_hides_itself(show: type[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "value", [factory.env()["POSTGRES_PASSWORD"], WEAK, "kT7.bQ2", "kT7$bQ2$mX9$zR4$pL6$wN8"]
+    "value", [factory.env()["POSTGRES_PASSWORD"], WEAK, "kT7.bQ2", "kT7ébQ2émX9ézR4épL6éwN8"]
 )
 def test_refusal_hides_the_secret(value: str) -> None:
     """An error is copied into tickets: it names the variable, never its value."""

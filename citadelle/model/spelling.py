@@ -1,0 +1,81 @@
+"""Text as people, Windows and word processors write it, brought to one form."""
+
+from __future__ import annotations
+
+import codecs
+import re
+import unicodedata
+from collections.abc import Collection
+
+# Zero-width space and joiners, marks of direction, word joiner, byte order mark, soft hyphen.
+INVISIBLE = "\u200b\u200c\u200d\u200e\u200f\u2060\ufeff\u00ad"
+# No-break, thin and other spaces of Unicode (category Zs).
+SPACES = re.compile("[\u00a0\u2000-\u200a\u202f\u205f\u3000]")
+# What a word processor makes of the quotes around a value.
+QUOTED = re.compile("«(.*)»|[“”„](.*)[“”]|[\u2018\u2019](.*)[\u2018\u2019]", re.DOTALL)
+SYNONYMS = {
+    **dict.fromkeys(("o", "yes", "y", "true", "vrai", "on", "1"), "oui"),
+    **dict.fromkeys(("n", "no", "false", "faux", "off", "0"), "non"),
+    "never": "jamais",
+}
+# The order of bytes, or a language and its variants (BCP 47), as ICU takes them; then what the
+# name of a POSIX locale has besides and that does not change the order.
+LOCALE = re.compile(r"(c|posix|[a-z]{2,3}(?:[-_][a-z0-9]{1,8})*)(?:\.utf-?8)?(?:@euro)?")
+
+
+def decoded(content: bytes) -> tuple[str, bool]:
+    """Return a file's text with Unix line ends, and whether its encoding is only a guess.
+
+    UTF-16 is known by its mark. A line that is not UTF-8 is read as Windows-1252.
+    """
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        content = content.decode("utf-16", "replace").encode()
+    lines, guessed = [], False
+    for line in content.removeprefix(codecs.BOM_UTF8).splitlines(keepends=True):
+        try:
+            lines.append(line.decode())
+        except UnicodeDecodeError:
+            lines.append(line.decode("cp1252", "replace"))
+            guessed = True
+    return re.sub(r"\r\n?", "\n", "".join(lines)), guessed
+
+
+def unquoted(value: str) -> str:
+    """Return a value without the typographic quotes, blanks and invisible letters around it."""
+    value = value.strip().strip(INVISIBLE).strip()
+    found = QUOTED.fullmatch(value)
+    return "".join(found.groups("")).strip() if found else value
+
+
+def plain(text: str) -> str:
+    """Return a text with composed accents, ordinary spaces and hyphens, and nothing invisible."""
+    letters = dict.fromkeys(map(ord, INVISIBLE), "") | dict.fromkeys((0x2010, 0x2011), "-")
+    return SPACES.sub(" ", unicodedata.normalize("NFC", text)).translate(letters)
+
+
+def folded(text: str) -> str:
+    """Return words for comparison: lower case, no accent, one space between them."""
+    letters = unicodedata.normalize("NFD", text.casefold())
+    return " ".join("".join(one for one in letters if not unicodedata.combining(one)).split())
+
+
+def chosen(value: str, choices: Collection[str]) -> str:
+    """Return the choice that a word stands for; ValueError, in French, for none."""
+    word, known = folded(value), {folded(choice): choice for choice in choices}
+    if found := known.get(word) or known.get(SYNONYMS.get(word, "")):
+        return found
+    raise ValueError(f"« {value} » refusé (choix : {', '.join(choices)})")
+
+
+def locale(value: str) -> str:
+    """Return ``C`` or a language tag in its usual case (RFC 5646, 2.1.1): fr-FR for fr_FR.utf8."""
+    found = LOCALE.fullmatch(value.lower())
+    if found is None:
+        raise ValueError(
+            f"« {value} » refusé : une langue (fr-FR, de_CH.UTF-8…), ou C ; les bases sont en UTF-8"
+        )
+    if found[1] in ("c", "posix"):
+        return "C"
+    tag, *extensions = re.split(r"(-\w-)", found[1].replace("_", "-"), maxsplit=1)
+    tag = re.sub(r"-[a-z]{4}\b", lambda script: script[0].title(), tag)
+    return re.sub(r"-[a-z]{2}\b", lambda region: region[0].upper(), tag) + "".join(extensions)

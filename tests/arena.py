@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle, status
+from citadelle.observe import status
 from citadelle.prove import sandbox
 
 

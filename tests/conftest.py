@@ -17,10 +17,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model import env_file, passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import containers
 
 
 @functools.cache

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, cast
 
-from citadelle.backup import fetch
+from citadelle.backup import backups, fetch, repository
 from citadelle.backup.export_set import IMAGES, PARTIAL, REPOSITORY, SIGNATURE, ExportSet
 from citadelle.backup.source import PLACE, Source
 from citadelle.base.errors import CitadelleError
@@ -23,9 +23,8 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs, pgbackrest
 from citadelle.clients.confined import labels
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import image_build, images, kept_images, render, shipping
+from citadelle.deploy import containers, image_build, images, kept_images, render, shipping
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, containers, repository
 
 # Which export a repository was filled from.
 ORIGIN = f"{PLACE}/backup/export"

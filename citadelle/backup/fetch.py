@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from citadelle.backup import backups, repository
 from citadelle.backup.source import PLACE, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
@@ -12,7 +13,6 @@ from citadelle.clients.confined import labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
-from citadelle.operate import backups, repository
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
 PROGRAM = ("/usr/bin/python3", "/usr/local/lib/citadelle/mirror.py", "fetch")

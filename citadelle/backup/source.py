@@ -8,13 +8,13 @@ from datetime import datetime
 from typing import Any
 
 from citadelle import pki
+from citadelle.backup import backups
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
 from citadelle.clients.confined import Confined
 from citadelle.deploy import delivery, image_build, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import COPY, UID, Container, Role
-from citadelle.operate import backups, workstations
 
 PLACE = "/var/lib/pgbackrest"
 
@@ -57,7 +57,7 @@ class Source:
         cluster = self.cluster
         backups.require(cluster.topology)
         pki.require(cluster)
-        workstations.take_images(cluster, steps)
+        image_build.take_running(cluster, steps)
         image_build.build(cluster, steps)
         image_build.send(cluster, steps)
         reader = Container(f"{self.node}-{COPY}", Role.COPY, self.node)

@@ -8,7 +8,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.backup import export, fetch
+from citadelle.backup import backups, drilled, export, fetch, mirror, repository, vault
 from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
@@ -16,7 +16,6 @@ from citadelle.clients import pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import alone, current_cluster, moment, operator, warn
 from citadelle.model.planning import BACKUP_TYPES
-from citadelle.operate import backups, drilled, mirror, repository, vault
 
 GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
 

@@ -14,7 +14,7 @@ from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, complete_env, current_cluster, operator, warn
 from citadelle.deploy import services
 from citadelle.model import env, env_file, rules_places
-from citadelle.operate import show
+from citadelle.observe import show
 
 
 @task(name="issue", default=True, help={"detail": "Une ligne par certificat."})

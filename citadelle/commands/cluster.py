@@ -13,29 +13,20 @@ from invoke.tasks import task
 from rich.live import Live
 
 from citadelle import pki
+from citadelle.apply import lifecycle, nodes, removal, revive
+from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.clients import engine
 from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
+from citadelle.databases import collations
 from citadelle.deploy import image_build, images, kept_images, services
 from citadelle.model import env, rules_places
 from citadelle.model.cluster import Cluster
-from citadelle.operate import (
-    collations,
-    journal,
-    lifecycle,
-    major,
-    nodes,
-    removal,
-    revive,
-    show,
-    status,
-    vault,
-    vitals,
-)
-from citadelle.operate import doctor as doctor_
+from citadelle.observe import doctor as doctor_
+from citadelle.observe import journal, major, show, status, vitals
 
 JOINING = (
     "une copie de PostgreSQL commencée continue seule : attendez que « invoke status » soit sain, "

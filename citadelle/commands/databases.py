@@ -5,15 +5,16 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.apply import lifecycle, recreate
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
+from citadelle.databases import accounts, extensions, imports
 from citadelle.deploy import image_build
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.variables import SQL_NAME, WORKLOAD_DATABASES
-from citadelle.operate import accounts, extensions, imports, lifecycle, recreate, workstations
 
 
 @task(name="add", positional=["name"], help={"name": "Son nom : aussi celui de son rôle."})
@@ -30,7 +31,7 @@ def db_add(_c: Context, name: str) -> None:
         if name not in known:
             _refuse_taken(cluster, name)
             # What another workstation has updated is nothing that waits.
-            workstations.take_images(cluster, Steps())
+            image_build.take_running(cluster, Steps())
             image_build.follow_edition(cluster.topology)
             # `up` would apply what does to all nodes at once.
             recreate.refuse_pending(cluster)

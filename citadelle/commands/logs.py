@@ -12,10 +12,10 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.commands.shared import current_cluster, operator, require_container
-from citadelle.deploy import compose
+from citadelle.deploy import compose, containers
 from citadelle.model.located import Machine
-from citadelle.operate import containers, show
-from citadelle.operate import trace as trace_
+from citadelle.observe import show
+from citadelle.observe import trace as trace_
 
 
 @task(help={"node": "Conteneur (pg1, haproxy1...) ; tous sinon.", "follow": "Suivre (Ctrl-C)."})

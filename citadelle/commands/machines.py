@@ -12,8 +12,8 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import current_cluster, operator
+from citadelle.machines import fitness, matrix, prepare
 from citadelle.model.firewall import entrances
-from citadelle.operate import fitness, matrix, prepare
 
 FIREWALLS = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, printable
 from citadelle.clients import dcs
 from citadelle.commands import shared
 from citadelle.commands.dr import CONFIRM, YES
 from citadelle.commands.shared import alone, current_cluster, operator, warn
-from citadelle.operate import diagnosis, lifecycle
+from citadelle.observe import diagnosis
 from citadelle.recovery import etcd_repair as etcd_repair_
 from citadelle.recovery import failover as failover_
 from citadelle.recovery import rebuild

@@ -8,13 +8,13 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.backup import fetch
+from citadelle.apply import lifecycle
+from citadelle.backup import fetch, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console
 from citadelle.commands.shared import alone, confirm, current_cluster, moment, operator, warn
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle, repository
 from citadelle.prove import restoration
 from citadelle.recovery import aside as aside_
 from citadelle.recovery import in_place

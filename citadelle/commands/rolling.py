@@ -9,14 +9,14 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle import pki
+from citadelle.apply import roll as roll_
+from citadelle.apply import switchover as switchover_
+from citadelle.apply import update as update_
+from citadelle.apply.node_restart import DRAIN_SECONDS
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, current_cluster, operator
-from citadelle.operate import roll as roll_
-from citadelle.operate import switchover as switchover_
-from citadelle.operate import update as update_
-from citadelle.operate.node_restart import DRAIN_SECONDS
 
 
 @task(

@@ -5,15 +5,16 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.apply import rotation
+from citadelle.apply.node_restart import DRAIN_SECONDS
+from citadelle.apply.rotation import OUTSIDE
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, table
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, current_cluster, operator
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
-from citadelle.operate import journal, rotation
-from citadelle.operate.node_restart import DRAIN_SECONDS
-from citadelle.operate.rotation import OUTSIDE
+from citadelle.observe import journal
 from citadelle.pki import overlap
 from citadelle.pki.overlap import Stage
 

@@ -18,9 +18,9 @@ from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import home
 from citadelle.clients import engine, operator_lock
+from citadelle.deploy import toolbox
 from citadelle.model import env, moments, places
 from citadelle.model.cluster import Cluster
-from citadelle.operate import toolbox
 
 # Why faults are not provoked on several machines.
 FAULTS = (

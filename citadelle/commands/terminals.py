@@ -21,7 +21,7 @@ from citadelle.commands.shared import (
     tools_run,
     tty,
 )
-from citadelle.operate import show
+from citadelle.observe import show
 
 # An index's predicate, a view, a default: PostgreSQL computes them as whoever asks
 # (tests/security/test_borrowed_rights.py).

@@ -8,12 +8,13 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.apply import lifecycle
 from citadelle.base.numbers import duration
 from citadelle.base.progress import Steps, console
 from citadelle.commands.shared import alone, confirm, current_cluster, operator
 from citadelle.model.cluster import Cluster
-from citadelle.operate import journal, lifecycle, major
-from citadelle.operate.major import Stage
+from citadelle.observe import journal, major
+from citadelle.observe.major import Stage
 from citadelle.recovery import rehearsal
 from citadelle.recovery import upgrade as upgrade_
 

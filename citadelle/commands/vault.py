@@ -8,13 +8,13 @@ from pathlib import Path
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
-from citadelle.operate import vault
-from citadelle.operate.freshness import today
+from citadelle.deploy.freshness import today
 
 
 @task(name="export", help={"to": "Fichier à écrire ; dans dist/ sinon."})

@@ -11,7 +11,7 @@ from invoke.tasks import task
 from citadelle.base.progress import Steps, console
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import current_cluster, operator
-from citadelle.operate import alerts
+from citadelle.observe import alerts
 
 
 @task(name="try")

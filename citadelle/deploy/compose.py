@@ -149,7 +149,7 @@ def write(cluster: Cluster) -> Path:
     """Write ``build/compose.yaml`` and ``build/compose.env``, the values in it; no secret in them.
 
     Only for whoever applies them: they are the memory of what the cluster runs on, which ``roll``
-    and :mod:`citadelle.operate.moves` compare with ``.env``.
+    and :mod:`citadelle.apply.moves` compare with ``.env``.
     """
     environment = cluster.home.compose_env
     _describe(cluster)

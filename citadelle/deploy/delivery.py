@@ -29,7 +29,7 @@ PEM_ROLES = (Role.GATEWAY, Role.HAPROXY)
 MODE = 0o400
 # Roles that call servers outside the cluster, and the variable that names those servers' authority.
 OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA", Role.S3: "BACKUP_S3_CA"}
-# What a component reads again without a restart: see citadelle/operate/reload.py.
+# What a component reads again without a restart: see citadelle/apply/reload.py.
 RELOADED = {
     Role.PG: ("pg_hba.conf",),
     Role.PGBOUNCER: ("databases.ini", "pgbouncer_hba.conf"),

@@ -19,7 +19,7 @@ from citadelle.base.progress import Steps, console
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, owned
-from citadelle.deploy import bundled, debian, images, packages, shipping
+from citadelle.deploy import bundled, containers, debian, images, packages, shipping
 from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
@@ -65,6 +65,17 @@ def send(cluster: Cluster, steps: Steps) -> None:
     names = [images.name(cluster.topology, stage) for stage in images.STAGES]
     machines = dict.fromkeys(cluster.topology.machines, names)
     shipping.ship(machines, _parent(CONTEXT), steps)
+
+
+def take_running(cluster: Cluster, steps: Steps) -> None:
+    """Have here the images that run: made anew, they would replace every container at once."""
+    found, known = containers.look(cluster)[0], images.known()
+    lacking = {
+        image: name for name, c in found.items() if (image := c["Config"]["Image"]) not in known
+    }
+    if lacking:
+        machine = cluster.topology.container(next(iter(lacking.values()))).machine
+        take(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
 
 
 def take(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:

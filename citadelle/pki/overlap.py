@@ -1,6 +1,6 @@
 """A plane's authority replaced while everybody works: for a time, two are trusted.
 
-Three steps, each brought to the whole cluster before the next (citadelle/operate/rotation.py): a
+Three steps, each brought to the whole cluster before the next (citadelle/apply/rotation.py): a
 new authority is announced, then issues, then stands alone. What lies on disk says how far a plane
 is, so that whoever was interrupted goes on: ``next.*`` is the one that is announced, and ``ca.crt``
 holds every authority that is trusted, first the one that issues.

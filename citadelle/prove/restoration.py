@@ -13,6 +13,8 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from uuid import UUID
 
+from citadelle.apply.volumes import PGDATA
+from citadelle.backup import backups, repository
 from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
@@ -21,8 +23,6 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.confined import labels
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, repository
-from citadelle.operate.volumes import PGDATA
 from citadelle.prove.stress.ledger import Entry, WriteOutcome
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.primary import Primary

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from ipaddress import IPv4Network
 
 from citadelle import pki
+from citadelle.apply import removal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT, Home
@@ -19,7 +20,7 @@ from citadelle.clients import engine
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
-from citadelle.operate import journal, major, removal
+from citadelle.observe import journal, major
 
 # Below Linux's ephemeral range (32768), so that no outgoing connection takes one meanwhile.
 PUBLISHED_PORTS = range(20000, 32000)

@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
+from citadelle.apply import lifecycle
 from citadelle.base import pages, progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
@@ -24,9 +25,9 @@ from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
 from citadelle.base.workspace import home as current_home
+from citadelle.deploy import containers
 from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, lifecycle
 from citadelle.prove import sandbox, selection
 from citadelle.prove.selection import STAGES, WITHOUT_TESTS, Selection
 

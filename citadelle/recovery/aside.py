@@ -6,15 +6,16 @@ import subprocess
 from dataclasses import replace
 from functools import partial
 
-from citadelle.backup import export
+from citadelle.backup import backups, export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.confined import labels, owned
-from citadelle.deploy import images
+from citadelle.databases import collations
+from citadelle.deploy import images, toolbox
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import COPY
-from citadelle.operate import backups, collations, show, toolbox
+from citadelle.observe import show
 from citadelle.recovery import target
 from citadelle.recovery.copies import FOLDER, Copy, FailedError, Request
 

@@ -13,6 +13,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from citadelle.apply import volumes
+from citadelle.apply.volumes import DATA
+from citadelle.backup import repository
 from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -21,8 +24,6 @@ from citadelle.clients.confined import Confined, labels, owned
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
-from citadelle.operate import repository, volumes
-from citadelle.operate.volumes import DATA
 from citadelle.recovery import target
 from citadelle.recovery.target import Plan
 

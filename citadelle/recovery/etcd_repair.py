@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from citadelle.apply import etcd_member, lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import dcs, etcd
 from citadelle.clients.etcd import Etcd, EtcdError
-from citadelle.deploy import compose
+from citadelle.deploy import compose, containers
+from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, diagnosis, etcd_member, journal, lifecycle, preflight
+from citadelle.observe import diagnosis, journal
 
 # First words of the keys of Patroni 4.1, and of ours.
 KNOWN = frozenset(

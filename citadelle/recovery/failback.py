@@ -13,15 +13,17 @@ from dataclasses import dataclass
 
 import httpx
 
+from citadelle.apply import etcd_member, lifecycle, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import containers, copying, etcd_member, journal, lifecycle, switchover
-from citadelle.operate.journal import Journal
+from citadelle.observe import copying, journal
+from citadelle.observe.journal import Journal
 from citadelle.recovery import fence, quorum, sight
 
 # A crash recovery, then streaming; what a rewind or a copy takes comes on top.

@@ -7,6 +7,8 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from citadelle.apply import election, lifecycle
+from citadelle.apply.election import Position
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -14,8 +16,7 @@ from citadelle.clients import dcs, engine, etcd_users
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import diagnosis, election, lifecycle
-from citadelle.operate.election import Position
+from citadelle.observe import diagnosis
 from citadelle.recovery import data_loss, promote, sight
 
 ADVICE = "Voir « invoke logs » ; personne n'a été promu."

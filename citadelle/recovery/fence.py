@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from citadelle.apply import recreate
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
-from citadelle.operate import recreate
 from citadelle.recovery import sight
 
 ENGINE_SECONDS = 180

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from citadelle.operate import collations
-from citadelle.operate.collations import Ask
+from citadelle.databases import collations
+from citadelle.databases.collations import Ask
 
 # Not where an application may have prepared the schema for whoever comes with more rights: it
 # updates those itself.

@@ -8,26 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from citadelle.backup import export
+from citadelle.apply import lifecycle, restoring
+from citadelle.apply.restoring import CANCELLING, RESTORING, SETTLED
+from citadelle.apply.volumes import DATA, OWN, PGDATA, refuse_full, within
+from citadelle.backup import backups, export, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import delivery, images
+from citadelle.databases import accounts, collations
+from citadelle.deploy import containers, delivery, images
+from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.operate import (
-    accounts,
-    backups,
-    collations,
-    containers,
-    journal,
-    lifecycle,
-    preflight,
-    repository,
-    restoring,
-)
-from citadelle.operate.restoring import CANCELLING, RESTORING, SETTLED
-from citadelle.operate.volumes import DATA, OWN, PGDATA, refuse_full, within
+from citadelle.observe import journal
 from citadelle.recovery import target
 from citadelle.recovery.copies import Copy, FailedError, Request
 from citadelle.recovery.target import Plan

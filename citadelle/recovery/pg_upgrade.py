@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
+from citadelle.apply import volumes
+from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located
-from citadelle.operate import volumes
-from citadelle.operate.volumes import DATA, PGDATA
 from citadelle.recovery.copies import PRIVATE
 from citadelle.recovery.relaunch import LEFT
 

@@ -11,7 +11,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
-from citadelle.operate import words
+from citadelle.observe import words
 from citadelle.recovery import quorum, sight
 from citadelle.recovery.data_loss import UNKNOWN, clock
 from citadelle.recovery.sight import LostNode, Sight

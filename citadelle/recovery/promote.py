@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 import httpx
 import psycopg
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, wait_until
@@ -24,8 +25,8 @@ from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import journal, lifecycle, words
-from citadelle.operate.journal import Journal
+from citadelle.observe import journal, words
+from citadelle.observe.journal import Journal
 from citadelle.recovery import data_loss, fence, plan, quorum, sight
 from citadelle.recovery.plan import PromotionPlan
 

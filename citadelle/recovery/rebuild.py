@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from citadelle.apply import etcd_member, lifecycle, restoring, volumes
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import dcs, engine, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import copying, etcd_member, journal, lifecycle, restoring, volumes, words
+from citadelle.observe import copying, journal, words
 
 STOP_SECONDS = 60
 # pg_control first: what an interruption leaves cannot be started.

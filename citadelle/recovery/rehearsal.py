@@ -5,13 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
+from citadelle.apply import recreate, volumes
+from citadelle.backup import backups
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.confined import labels
+from citadelle.databases import collations
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, collations, recreate, volumes
 from citadelle.recovery import freshen, target, upgrade
 from citadelle.recovery.copies import Copy
 from citadelle.recovery.pg_upgrade import Files

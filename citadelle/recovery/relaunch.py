@@ -8,19 +8,21 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
+from citadelle.apply import lifecycle, nodes, pause, volumes
+from citadelle.apply.pause import Pause
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, etcd, haproxy, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import compose
+from citadelle.databases import accounts
+from citadelle.deploy import compose, containers
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
-from citadelle.operate import accounts, containers, lifecycle, major, nodes, pause, volumes
-from citadelle.operate.major import Change, Stage
-from citadelle.operate.pause import Pause
-from citadelle.operate.volumes import PGDATA
+from citadelle.observe import major
+from citadelle.observe.major import Change, Stage
 
 # How long pooled clients are held at most: then they go on, with errors while nobody serves them.
 HOLD_SECONDS = 180

@@ -15,9 +15,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import dcs, engine, postgres, ssh
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import containers, diagnosis, words
+from citadelle.observe import diagnosis, words
 from citadelle.recovery import quorum
 from citadelle.recovery.data_loss import Bound, Received, bound
 from citadelle.recovery.quorum import Past

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from citadelle.backup import backups, repository
 from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
@@ -14,7 +15,6 @@ from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
-from citadelle.operate import backups, repository
 
 # docker/backup/restore_plan.py makes it, docker/backup/restore.py follows it.
 Plan = dict[str, Any]

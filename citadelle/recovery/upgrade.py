@@ -9,27 +9,21 @@ from __future__ import annotations
 import dataclasses
 from datetime import UTC, datetime
 
+from citadelle.apply import lifecycle, recreate, roll, volumes
+from citadelle.apply.pause import Pause
+from citadelle.apply.volumes import DATA, PGDATA
+from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import postgres
 from citadelle.clients.confined import Confined
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import image_build, images, validate
+from citadelle.databases import collations
+from citadelle.deploy import containers, image_build, images, validate
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
-from citadelle.operate import (
-    backups,
-    collations,
-    containers,
-    lifecycle,
-    major,
-    recreate,
-    roll,
-    volumes,
-)
-from citadelle.operate.major import Change, Stage
-from citadelle.operate.pause import Pause
-from citadelle.operate.volumes import DATA, PGDATA
+from citadelle.observe import major
+from citadelle.observe.major import Change, Stage
 from citadelle.recovery import freshen, relaunch
 from citadelle.recovery.pg_upgrade import Files
 from citadelle.recovery.relaunch import LEFT

@@ -2,10 +2,11 @@
 
 from contextlib import contextmanager
 
+from citadelle.apply import removal
+from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, pgbackrest
 from citadelle.clients.confined import owned
-from citadelle.operate import backups, removal
 from tests.busy._operations import COMMAND_SECONDS
 from tests.operator import invoke
 

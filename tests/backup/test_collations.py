@@ -1,6 +1,6 @@
 """Data that come from another version of ICU: indexes are rebuilt, or the command fails."""
 
-from citadelle.operate import collations
+from citadelle.databases import collations
 from tests.backup._repository import refused, sql
 from tests.busy._operations import succeed
 

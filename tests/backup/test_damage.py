@@ -8,10 +8,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from citadelle.apply import lifecycle, removal
+from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, pgbackrest
-from citadelle.operate import backups, lifecycle, removal, repository, status
+from citadelle.observe import status
 from citadelle.recovery import aside, in_place
 from citadelle.recovery.copies import Copy, Request
 from tests.backup._repository import PLACE, damaged, now, refused, segment_file, shell, sql, take

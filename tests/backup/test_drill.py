@@ -9,10 +9,11 @@ from contextlib import contextmanager
 
 import pytest
 
+from citadelle.backup import backups
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, status
+from citadelle.observe import status
 from citadelle.prove import restoration
 
 A_WEEK_LATER = "cd /var/lib/pgbackrest/drill; rm -f found.json; touch --date='8 days ago' since"

@@ -9,7 +9,7 @@ from citadelle.backup.export_set import ExportSet
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import image_build, images
-from citadelle.operate import status
+from citadelle.observe import status
 from citadelle.recovery import aside, in_place
 from citadelle.recovery.copies import Request
 from tests.backup._repository import burn, refused, sql, take

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
@@ -13,7 +14,6 @@ from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.variables import Secret
-from citadelle.operate import backups, repository
 from citadelle.recovery import aside
 from citadelle.recovery.copies import Request
 

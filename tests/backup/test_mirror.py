@@ -12,14 +12,14 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from citadelle.backup import fetch
+from citadelle.backup import backups, fetch
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, status
+from citadelle.observe import status
 from citadelle.recovery import in_place
 from citadelle.recovery.copies import Request
 from tests.backup._repository import PLACE, burn, copied, shell

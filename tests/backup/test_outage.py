@@ -8,11 +8,12 @@ from contextlib import contextmanager
 
 import pytest
 
+from citadelle.apply import lifecycle
+from citadelle.backup import backups, repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, lifecycle, repository
 from citadelle.prove.mixed import verdict
 from tests.busy._operations import succeed
 from tests.operator import change_env

@@ -11,13 +11,15 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 
+from citadelle.apply import lifecycle, switchover
+from citadelle.apply.volumes import PGDATA, within
+from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, lifecycle, repository, status, switchover
-from citadelle.operate.volumes import PGDATA, within
+from citadelle.observe import status
 from citadelle.prove.stress.ledger import Entry, WriteOutcome
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, engine, pgbackrest
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups
 
 CANARY = "dossier-tres-secret-du-canari"
 PGBACKREST = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf")

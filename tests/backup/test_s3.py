@@ -5,10 +5,11 @@ import time
 
 import pytest
 
+from citadelle.backup import backups, mirror, repository, vault
 from citadelle.base.progress import Steps
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, mirror, repository, status, vault
+from citadelle.observe import status
 from citadelle.prove.stress.ledger import WriteOutcome
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running

@@ -6,10 +6,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from citadelle.backup import repository
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import repository, status
+from citadelle.observe import status
 from citadelle.prove.chaos import drills, run
 from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field

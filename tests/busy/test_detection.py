@@ -3,9 +3,9 @@
 import psycopg
 import pytest
 
+from citadelle.backup import backups
 from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.operate import backups
 from citadelle.prove.mixed import verdict, workload
 from citadelle.prove.mixed.databases import BATCHES
 

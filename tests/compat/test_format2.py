@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from citadelle.backup import vault
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.variables import Secret
-from citadelle.operate import vault
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
 
 RELEASE = "d460831"

@@ -10,15 +10,17 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle import pki
+from citadelle.apply import pause, rotation
 from citadelle.clients import etcd_users
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
 from citadelle.deploy import delivery
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
 from citadelle.model.variables import Secret
-from citadelle.operate import accounts, pause, rotation, status
+from citadelle.observe import status
 from citadelle.pki import overlap, store
 from citadelle.pki.overlap import Stage
 from citadelle.prove.chaos import run as chaos

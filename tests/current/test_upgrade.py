@@ -8,12 +8,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import collations
 from citadelle.model.cluster import Cluster
-from citadelle.operate import collations, lifecycle, major, status
+from citadelle.observe import major, status
 from citadelle.prove import restoration
 from citadelle.prove.stress import load
 from citadelle.recovery import freshen, rehearsal, relaunch, upgrade

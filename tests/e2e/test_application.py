@@ -12,9 +12,9 @@ import pytest
 
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
+from citadelle.databases import extensions
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import extensions
 from citadelle.prove.audit.controls import CONTROLS
 
 MANY_ROWS = 100_000

@@ -13,7 +13,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.haproxy import REFUSED_ADDRESS
 from citadelle.model.cluster import Cluster
-from citadelle.operate import status
+from citadelle.observe import status
 from tests.laboratory import HAPROXY
 from tests.probes import cancel, frontends, logs, postgres
 

@@ -10,8 +10,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
+from citadelle.machines import preflight, survey
 from citadelle.model.cluster import Cluster
-from citadelle.operate import preflight, survey
 from tests.objects import named
 from tests.operator import invoke
 

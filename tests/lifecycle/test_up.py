@@ -19,7 +19,7 @@ from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.operate import status
+from citadelle.observe import status
 from citadelle.prove import sandbox
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running

@@ -5,7 +5,7 @@ from __future__ import annotations
 from citadelle.base.progress import wait_until
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import status
+from citadelle.observe import status
 from tests import operator
 
 # Named deadlines, in seconds, for two cores that play four machines: images to build and to send.

@@ -9,12 +9,14 @@ from __future__ import annotations
 import pytest
 
 from citadelle import pki
+from citadelle.apply import etcd_leader, nodes
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, etcd_leader, nodes, status
+from citadelle.observe import status
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running
 from citadelle.recovery import failback, promote

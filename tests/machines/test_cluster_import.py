@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.clients import connect
+from citadelle.databases.imports import Import
 from citadelle.model.cluster import Cluster
-from citadelle.operate.imports import Import
 from tests.current._former import DATABASE, PASSWORD, PORT, running
 from tests.machines._cluster import invoke, primary
 from tests.operator import change_env

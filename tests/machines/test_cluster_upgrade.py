@@ -11,7 +11,7 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import major
+from citadelle.observe import major
 from citadelle.recovery import upgrade
 from citadelle.recovery.pg_upgrade import Files
 from tests.current.test_upgrade import AS_BEFORE

@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
+from citadelle.backup import vault
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, vault
 from tests.machines._cluster import invoke, primary
 
 pytestmark = pytest.mark.slow

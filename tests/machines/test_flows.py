@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 
+from citadelle.machines import matrix, reach
 from citadelle.model.firewall import Entrance
 from citadelle.model.located import Machine
-from citadelle.operate import matrix, reach
 from tests.machines._laboratory import Laboratory
 
 PORT = 2379

@@ -7,8 +7,8 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
+from citadelle.machines import prepare, survey
 from citadelle.model.located import Machine
-from citadelle.operate import prepare, survey
 from tests.machines._laboratory import Laboratory
 
 # An account that may log in, in files of the machine's own.

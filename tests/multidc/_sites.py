@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 import psycopg
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.fault import Field
 from citadelle.prove.stress.result import Result

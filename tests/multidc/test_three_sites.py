@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.model.cluster import Cluster
-from citadelle.operate import status
+from citadelle.observe import status
 from citadelle.prove.chaos import containers
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.result import Result

@@ -8,7 +8,7 @@ from datetime import datetime
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
-from citadelle.operate import show
+from citadelle.observe import show
 
 # The engine writes a container's line within milliseconds; a busy machine within seconds.
 SECONDS = 10.0

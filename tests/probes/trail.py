@@ -6,8 +6,8 @@ from datetime import datetime
 
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
-from citadelle.operate import trace
-from citadelle.operate.trace import Act
+from citadelle.observe import trace
+from citadelle.observe.trace import Act
 
 # PostgreSQL's collector writes a line within milliseconds.
 SECONDS = 20.0

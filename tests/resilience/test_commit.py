@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import psycopg
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.clients import connect, dcs
 from citadelle.clients.confined import Confined
 from citadelle.deploy import images
-from citadelle.operate import lifecycle
 from citadelle.prove.chaos import containers, processes
 from tests.resilience._scene import until
 

@@ -6,11 +6,11 @@ import time
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import READ_ONLY, Routing
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 

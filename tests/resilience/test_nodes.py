@@ -8,9 +8,9 @@ import pytest
 
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model import places
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers
 from tests.resilience._clients import Seen, served_during
 
 NEW = "pg4"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.apply import etcd_leader, lifecycle
 from citadelle.base.progress import Steps
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import etcd_leader, lifecycle
 from tests.laboratory import ETCD
 from tests.operator import invoke
 

@@ -5,9 +5,10 @@ from datetime import UTC, datetime
 
 import pytest
 
+from citadelle.apply import etcd_member, volumes
+from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import dcs, engine, etcd
-from citadelle.operate import backups, etcd_member, volumes
 from citadelle.prove.chaos import containers, processes
 from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.mixed import verdict

@@ -8,12 +8,13 @@ from dataclasses import dataclass
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import lifecycle, status
+from citadelle.observe import status
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PGBOUNCER
 from tests.operator import change_env
 from tests.resilience._clients import Seen, command, served_during

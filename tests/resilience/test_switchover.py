@@ -9,13 +9,13 @@ from dataclasses import dataclass
 
 import pytest
 
+from citadelle.apply import deadman, lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import NOT_PAUSED
 from citadelle.model.cluster import Cluster
-from citadelle.operate import deadman, lifecycle
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.result import Result
 from citadelle.prove.stress.run import running

@@ -10,12 +10,14 @@ from contextlib import contextmanager
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, journal, lifecycle, status
+from citadelle.observe import journal, status
 from citadelle.prove.chaos import drills
 from citadelle.prove.chaos.containers import kill
 from citadelle.prove.chaos.fault import Field

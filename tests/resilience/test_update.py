@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
+from citadelle.apply import lifecycle, removal
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import image_build, images, packages
+from citadelle.deploy import containers, image_build, images, packages
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, lifecycle, removal
 from citadelle.prove import sandbox
 from tests.resilience._clients import Seen, command, served_during
 

@@ -6,13 +6,13 @@ import time
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle
 
 pytestmark = pytest.mark.disruptive
 

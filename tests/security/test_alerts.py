@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle
 from citadelle.prove.wire import alert_receivers
 from tests.watch import _nagios
 

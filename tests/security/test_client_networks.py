@@ -12,12 +12,14 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import accounts, lifecycle, show
+from citadelle.observe import show
 from tests.laboratory import HAPROXY, PG, PGBOUNCER
 from tests.operator import change_env, invoke
 from tests.security import _client

@@ -16,9 +16,10 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
 from citadelle.model.cluster import Cluster
-from citadelle.operate import accounts, trace
-from citadelle.operate.trace import Act
+from citadelle.observe import trace
+from citadelle.observe.trace import Act
 from citadelle.prove.audit import trail
 from citadelle.prove.wire import collector
 from citadelle.prove.wire.scenario import TABLE

@@ -9,9 +9,9 @@ from typing import Any
 import psycopg
 import pytest
 
+from citadelle.apply import deadman, pause
 from citadelle.clients import pgbouncer
 from citadelle.clients.pgbouncer import Order
-from citadelle.operate import deadman, pause
 from tests.laboratory import PGBOUNCER
 from tests.unit.factory import CLUSTER
 

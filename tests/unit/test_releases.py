@@ -15,7 +15,7 @@ from citadelle.model import env, env_file, migration
 from citadelle.model.cluster import Cluster
 from tasks import namespace
 from tests.operator import change_env, invoke
-from tests.unit.operate.test_status import replica, seen
+from tests.unit.observe.test_status import replica, seen
 
 RELEASES = {
     path.stem: yaml.safe_load(path.read_text(encoding="utf-8"))

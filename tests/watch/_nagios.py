@@ -8,7 +8,7 @@ import shutil
 import subprocess
 
 from citadelle.model.cluster import Cluster
-from citadelle.operate import alerts
+from citadelle.observe import alerts
 
 PLUGINS = "/usr/lib/nagios/plugins"
 OK, CRITICAL = 0, 2

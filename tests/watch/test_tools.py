@@ -10,7 +10,7 @@ from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
-from citadelle.operate import alerts
+from citadelle.observe import alerts
 from tests.watch import _nagios
 
 pytestmark = pytest.mark.essential

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
+from citadelle.deploy import containers, freshness
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers, freshness
 from citadelle.prove.audit import confinement, fleet, inside, isolation
 from citadelle.prove.audit.confinement import Rule
 from citadelle.prove.audit.control import Control, Finding

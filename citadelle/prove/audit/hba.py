@@ -23,7 +23,7 @@ SELECT concat_ws('|', line_number, coalesce(error, ''), coalesce(type, ''),
 FROM pg_hba_file_rules ORDER BY line_number;
 """
 SHOWN_QUERY = "SELECT * FROM pg_hba_file_rules ORDER BY line_number"
-# As citadelle/operate/reload.py does: `change` is when the file was written, and a file that was
+# As citadelle/apply/reload.py does: `change` is when the file was written, and a file that was
 # there before the server started is older than what it loaded. In whole seconds: a change within
 # the second of the last reading passes.
 UNREAD = """

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
-from citadelle.operate import major
+from citadelle.observe import major
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.reads import (

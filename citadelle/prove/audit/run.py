@@ -15,10 +15,10 @@ import psycopg
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
+from citadelle.deploy import containers
 from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import containers
 from citadelle.prove.audit import deviations as reviewed
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.control import Control, Finding

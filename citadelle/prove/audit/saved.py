@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from citadelle.backup import backups, drilled, repository
 from citadelle.clients import pgbackrest
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, drilled, repository
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.reads import (
     everywhere,

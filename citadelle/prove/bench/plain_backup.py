@@ -7,12 +7,12 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from citadelle.apply.volumes import DATA
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images, render
 from citadelle.model.cluster import Cluster
-from citadelle.operate.volumes import DATA
 
 # A folder that the image gives to pgBackRest's account.
 SCRATCH = "/var/lib/copies"

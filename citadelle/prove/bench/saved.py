@@ -9,13 +9,14 @@ from typing import TypeVar
 
 import psycopg
 
+from citadelle.apply import volumes
+from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, repository, volumes
 from citadelle.prove import restoration
 from citadelle.prove.bench import plain_backup
 from citadelle.prove.bench.plan import BenchPlan, Path, Workload

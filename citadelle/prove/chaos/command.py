@@ -8,7 +8,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT
 from citadelle.model.cluster import Cluster
-from citadelle.operate import journal
+from citadelle.observe import journal
 from citadelle.prove.chaos import mend, report, watch
 from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault

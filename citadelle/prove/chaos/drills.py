@@ -11,7 +11,7 @@ from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.clients.patroni import Patroni
 from citadelle.model.topology import Topology
-from citadelle.operate import journal
+from citadelle.observe import journal
 from citadelle.prove.chaos import containers, cuts
 from citadelle.prove.chaos.containers import pod
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field

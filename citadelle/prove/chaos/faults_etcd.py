@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from citadelle.apply import etcd_member
 from citadelle.base.progress import wait_until
 from citadelle.clients.etcd import Etcd
 from citadelle.model.cluster import Cluster
-from citadelle.operate import etcd_member
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.containers import pod
 from citadelle.prove.chaos.fault import SUCCESSION_SECONDS, Fault, Field

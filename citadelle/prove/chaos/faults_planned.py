@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from citadelle.apply import roll, switchover
 from citadelle.base.progress import Steps
-from citadelle.operate import roll, switchover
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 

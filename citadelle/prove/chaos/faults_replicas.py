@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from citadelle.apply import volumes
+from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import postgres
-from citadelle.operate import backups, volumes
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 

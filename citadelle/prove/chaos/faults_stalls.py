@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
-from citadelle.operate.volumes import PGDATA
 from citadelle.prove.chaos import containers, processes
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Fault, Field
 

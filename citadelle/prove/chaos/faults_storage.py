@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres, volumes
 from citadelle.model.roles import UID, Role
-from citadelle.operate.volumes import PGDATA
 from citadelle.prove.chaos import containers, processes
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.operate.volumes import PGDATA
 
 # Basic regular expressions on a process's command line, its arguments separated by blanks.
 PYTHON = "^/opt/patroni/bin/python3 "

@@ -18,7 +18,7 @@ from citadelle.clients import connect, engine
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.operate import status
+from citadelle.observe import status
 from citadelle.prove.chaos import mend, outcome
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 from citadelle.prove.chaos.judge import Answer, Judge

@@ -7,17 +7,19 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
+from citadelle.apply import lifecycle, recreate, roll
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
 from citadelle.deploy import compose, delivery
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.variables import WORKLOAD_DATABASES, Secret
-from citadelle.operate import accounts, journal, lifecycle, recreate, roll
+from citadelle.observe import journal
 
 REPORTS, BATCHES = WORKLOAD_DATABASES
 NAMES = " et ".join(WORKLOAD_DATABASES)

@@ -9,12 +9,13 @@ from uuid import UUID
 
 import psycopg
 
+from citadelle.apply import lifecycle
+from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.operate import backups, lifecycle, repository
 from citadelle.prove.mixed.databases import BATCHES, Databases
 from citadelle.prove.stress.primary import READ_SECONDS
 from citadelle.prove.stress.session import PatientConnection

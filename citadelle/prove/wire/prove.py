@@ -6,12 +6,12 @@ import secrets
 import shutil
 from pathlib import Path
 
+from citadelle.apply import lifecycle
 from citadelle.base import pages
 from citadelle.base.progress import Steps, console
 from citadelle.model.cluster import Cluster
 from citadelle.model.networks import subnets
 from citadelle.model.settings import FIELDS, Settings
-from citadelle.operate import lifecycle
 from citadelle.prove import sandbox
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.reads import fresh

@@ -12,6 +12,8 @@ import httpx
 import psycopg
 from psycopg import sql
 
+from citadelle.apply import lifecycle
+from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, https
@@ -19,7 +21,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.credentials import PATRONI_USER
-from citadelle.operate import alerts, backups, lifecycle
+from citadelle.observe import alerts
 
 # Whose use is in the audit trail, the canary with it.
 TABLE = "public.citadelle_temoin"

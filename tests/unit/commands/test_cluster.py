@@ -9,11 +9,11 @@ import signal
 import pytest
 from invoke.exceptions import Exit
 
+from citadelle.apply import lifecycle, removal
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals
 from citadelle.model.cluster import Cluster
-from citadelle.operate import lifecycle, removal
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()

@@ -10,11 +10,11 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import Task
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.commands import proofs
-from citadelle.operate import lifecycle
 from citadelle.prove.audit import run as audit_run
 from citadelle.prove.wire import prove
 from tests.unit import factory

@@ -13,7 +13,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import OPERATOR, Container
-from citadelle.operate import show
+from citadelle.observe import show
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.factory import CLUSTER

@@ -10,7 +10,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.operate import freshness
+from citadelle.deploy import freshness
 from citadelle.prove.audit import confinement, containers, fleet
 from citadelle.prove.audit.confinement import Inspect, Rule
 from citadelle.prove.audit.rights import Expected, expected

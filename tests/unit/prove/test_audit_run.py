@@ -10,8 +10,8 @@ import psycopg
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.operate import containers
 from citadelle.prove.audit import deviations, run, versions
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.controls import CONTROLS

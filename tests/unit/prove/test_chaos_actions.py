@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from citadelle import pki
+from citadelle.apply import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import confined, namespace
 from citadelle.model.cluster import Cluster
-from citadelle.operate import etcd_member
 from citadelle.prove.chaos import containers, cuts, faults_etcd, faults_storage, mend, processes
 from citadelle.prove.wan import line
 from tests.laboratory import ETCD, PG

@@ -6,10 +6,10 @@ import re
 
 import pytest
 
+from citadelle.apply import etcd_member
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
-from citadelle.operate import etcd_member
-from citadelle.operate.volumes import PGDATA
 from citadelle.prove.chaos import (
     command,
     faults_etcd,

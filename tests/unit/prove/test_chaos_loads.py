@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from citadelle.apply import node_restart
 from citadelle.base.errors import CitadelleError
-from citadelle.operate import node_restart
 from citadelle.prove.chaos import loads, run
 from citadelle.prove.stress.ledger import Ledger
 from citadelle.prove.stress.load import Load

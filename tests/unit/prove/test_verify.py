@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 import noxfile
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.operate import lifecycle
 from citadelle.prove import sandbox, selection, verify
 from citadelle.prove.verify import Stage
 from tests.unit import factory

@@ -9,8 +9,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.operate import journal
-from citadelle.operate.journal import Journal
+from citadelle.observe import journal
+from citadelle.observe.journal import Journal
 from citadelle.recovery import promote, quorum, sight
 from tests.unit import factory
 

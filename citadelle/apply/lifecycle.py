@@ -1,0 +1,326 @@
+"""From files to a running cluster and back: the edge that runs things, in order."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+import psycopg
+import yaml
+
+from citadelle.apply import (
+    election,
+    etcd_leader,
+    moves,
+    outage,
+    recreate,
+    reload,
+    restoring,
+    volumes,
+    workstations,
+)
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, wait_until
+from citadelle.clients import connect, dcs, engine, etcd, etcd_users
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, delivery, image_build, images, render, validate
+from citadelle.machines import preflight
+from citadelle.model import env_file
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import Role
+from citadelle.model.settings import MAJOR
+from citadelle.model.topology import Topology
+from citadelle.observe import copying, diagnosis, journal, show, status, words
+
+# Named deadlines, in seconds, for a machine of two slow cores.
+PRIMARY_SECONDS = 180
+REPLICAS_SECONDS = 240
+ENTRANCES_SECONDS = 60
+HEALTH_SECONDS = 120
+
+
+def up(cluster: Cluster) -> Steps:
+    """Bring the cluster to what .env says, from any state; do nothing that is done already.
+
+    Raises:
+        CitadelleError: before anything is touched when something is missing, or naming the
+            step that did not reach its state in time.
+    """
+    journal.refuse(cluster.home, "Démarrer")
+    steps = Steps()
+    prepare(cluster, steps)
+    restoring.refuse(cluster)
+    if election.suspended(cluster):
+        with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
+            start(cluster, *cluster.pg)
+            election.hold(cluster)
+    with steps.step("PostgreSQL : primaire"):
+        if not etcd.initialized(cluster):
+            # The first to come makes the cluster: not a node of the remote datacentre.
+            start(cluster, *(node for node in cluster.pg if not cluster.topology.is_remote(node)))
+            wait_primary(cluster)
+        start(cluster, *cluster.topology.container_names)
+        wait_primary(cluster)
+    with steps.step("Comptes et configuration partagée"):
+        settle(cluster)
+    backups.open_repository(cluster, steps)
+    election.release_empty(cluster)
+    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
+        raise CitadelleError("\n".join(f"{line}." for line in held))
+    if _unready(Patroni(cluster)):
+        # Who is copied must know who copies it; who does not answer yet reads it as it starts.
+        with contextlib.suppress(CitadelleError):
+            read_rules(cluster)
+    with steps.step("PostgreSQL : réplicas") as tell:
+        wait_replicas(cluster, tell)
+        share_configuration(cluster)
+    read_rules(cluster)
+    with steps.step("Écriture et lecture par chaque entrée"):
+        _wait_entrances(cluster)
+    with steps.step("Santé de tous les conteneurs"):
+        wait_healthy(cluster)
+    backups.ensure_first(cluster, steps)
+    etcd_leader.keep_apart(cluster, steps)
+    # Of an interrupted `rotate`: all know those of .env now.
+    cluster.home.rotation.unlink(missing_ok=True)
+    return steps
+
+
+def prepare(cluster: Cluster, steps: Steps) -> None:
+    """Bring up everything but PostgreSQL, and deliver its files."""
+    preflight.refuse_strays(cluster)
+    preflight.refuse_new_members(cluster)
+    outage.announce(cluster)
+    install(cluster, steps, may_stop=True)
+    with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
+        start(cluster, *_before_patroni(cluster.topology))
+    with steps.step("Quorum d'etcd, authentification"):
+        etcd.wait_quorum(cluster)
+        if etcd_users.is_blank(cluster):
+            # A Patroni that still runs refuses an etcd that is younger than the one it knew.
+            stop_postgres(cluster)
+            election.suspend(cluster)
+        etcd_users.ensure_auth(cluster)
+    install_postgres(cluster, steps)
+
+
+def start_primary(cluster: Cluster, node: str) -> None:
+    """Start one PostgreSQL, which the others will copy, and wait until it leads."""
+    if election.suspended(cluster):
+        election.appoint(cluster, dcs.read(cluster), node)
+    start(cluster, node)
+    wait_primary(cluster)
+    suspend_strict(cluster)
+
+
+def suspend_strict(cluster: Cluster) -> None:
+    """Let a primary that has no replica yet commit, until `share_configuration`."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
+        console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
+
+
+def resume_strict(cluster: Cluster) -> None:
+    """Undo `suspend_strict`, once a replica streams."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
+
+
+def stop_postgres(cluster: Cluster) -> None:
+    """Stop every PostgreSQL, the primary last: nobody takes over from it meanwhile."""
+    leader = Patroni(cluster).leader()
+    for nodes in ([node for node in cluster.pg if node != leader], [leader]):
+        if services := [cluster.topology.service(node) for node in nodes if node]:
+            compose.run(cluster, "stop", *services)
+
+
+def read_rules(cluster: Cluster) -> None:
+    """Make what runs read again who may enter, where that is newer."""
+    members = Patroni(cluster).members()
+    running = [
+        m.name for m in members if m.state in ("running", "streaming") and m.name in cluster.pg
+    ]
+    if reloaded := reload.pg_hba(cluster.topology, running):
+        console.print(f"  pg_hba.conf relu sans redémarrage : {', '.join(reloaded)}")
+    if reloaded := reload.poolers(cluster):
+        console.print(f"  Bases relues sans redémarrage : {', '.join(reloaded)}")
+
+
+def create(cluster: Cluster) -> Steps:
+    """Make everything that `up` then starts, networks included, and start nothing."""
+    journal.refuse(cluster.home, "Créer")
+    steps = Steps()
+    install(cluster, steps)
+    delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.readers)
+    with steps.step("Réseaux et conteneurs"):
+        compose.run(
+            cluster, "create", *map(cluster.topology.service, cluster.topology.container_names)
+        )
+    return steps
+
+
+def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
+    """Bring images and delivered files up to date, but for PostgreSQL's: `install_postgres`.
+
+    What HAProxy refuses is delivered to nobody: a container that restarts by itself would read
+    it. Where the containers are from now on is written down as soon as etcd has been told.
+    """
+    with steps.step("Vérifications"):
+        preflight.check(cluster)
+        workstations.refuse_older(cluster)
+    if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
+        console.print(f"[yellow]⚠[/] .env : valeur par défaut pour {missing} (« invoke env »).")
+    image_build.take_running(cluster, steps)
+    image_build.build(cluster, steps)
+    image_build.send(cluster, steps)
+    if MAJOR not in compose.read_env(cluster.home.compose_env):
+        # Another operator's machine, or an earlier version of this project.
+        volumes.refuse_other_major(cluster)
+    if pending := delivery.pending(cluster):
+        with steps.step("Configurations relues par HAProxy"):
+            validate.proxies(cluster, pending)
+    old = moves.old_etcd(cluster)
+    if old is not None and engine.names(
+        "volume", machines=cluster.topology.machines, cluster=cluster.name
+    ):
+        with steps.step("etcd : nouveau port des membres"):
+            moves.move_peers(old, cluster)
+    if may_stop:
+        outage.renumber_networks(cluster, steps)
+    moves.filter_anew(cluster)
+    compose.write(cluster)
+    with steps.step("Livraison des fichiers"):
+        others = [c for c in cluster.topology.readers if c.role is not Role.PG]
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
+
+
+def install_postgres(cluster: Cluster, steps: Steps) -> None:
+    """Deliver PostgreSQL's files once Patroni has accepted them; its validator asks etcd."""
+    with steps.step("Configurations relues par Patroni, et livrées"):
+        validate.patroni(cluster, delivery.pending(cluster))
+        nodes = [c for c in cluster.topology.readers if c.role is Role.PG]
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), nodes)
+
+
+def require_known(topology: Topology, node: str) -> None:
+    """Raise CitadelleError for a node that machines.yml does not have."""
+    if node not in topology.nodes:
+        known = ", ".join(topology.nodes)
+        raise CitadelleError(f"Nœud inconnu : {node} (connus : {known}).")
+
+
+def restart(cluster: Cluster, node: str) -> None:
+    """Restart the containers of one node, its network excepted."""
+    journal.refuse(cluster.home, f"Redémarrer {node}")
+    require_known(cluster.topology, node)
+    names = [
+        name for name in cluster.topology.services(node) if name not in cluster.topology.holders
+    ]
+    stop = f"--time={recreate.STOP_SECONDS}"
+    engine.docker("restart", stop, *(cluster.topology.container(name) for name in names))
+    wait_healthy(cluster)
+
+
+def _before_patroni(topology: Topology) -> tuple[str, ...]:
+    """Everything but Patroni: etcd's authentication must be on before the first one starts."""
+    return tuple(c.name for c in topology.containers if c.role is not Role.PG)
+
+
+def start(cluster: Cluster, *services: str) -> None:
+    """Start some containers, and what they live in, as .env describes them."""
+    options = ("--detach", "--no-build", "--remove-orphans")
+    compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
+
+
+def wait_primary(cluster: Cluster) -> None:
+    """Wait until a node serves as the primary."""
+    patroni = Patroni(cluster)
+
+    def missing() -> str | None:
+        return None if patroni.leader() else _states(patroni)
+
+    wait_until(missing, "Primaire", PRIMARY_SECONDS, "« invoke status » dit pourquoi.")
+
+
+def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
+    """Wait until every replica streams, one of them synchronously; tell what each does."""
+    patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
+
+    def missing() -> str | None:
+        found = _unready(patroni)
+        tell(found or "")
+        return found
+
+    copying.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
+
+
+def _unready(patroni: Patroni) -> str | None:
+    """Return the state of the nodes unless every replica streams, one of them synchronously."""
+    members = patroni.members()
+    streaming = sum(m.state == "streaming" for m in members)
+    synchronous = any(m.role == "sync_standby" for m in members)
+    wanted = len(patroni.topology.pg) - 1
+    return None if streaming == wanted and synchronous else _states(patroni)
+
+
+def _states(patroni: Patroni) -> str:
+    members = patroni.members()
+    return (
+        ", ".join(f"{m.name} {words.role(m.role)}, {words.state(m.state)}" for m in members)
+        or "aucun nœud ne répond"
+    )
+
+
+def settle(cluster: Cluster) -> None:
+    """Bring accounts and the shared configuration to what .env says, through the primary."""
+    accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+    share_configuration(cluster)
+
+
+def share_configuration(cluster: Cluster) -> None:
+    """Bring what all PostgreSQL nodes share, kept in etcd, to what .env says."""
+    wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
+    patroni = Patroni(cluster)
+    if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
+        # Left as it is: turned on now, it would hold every commit until a replica is copied.
+        del wanted["synchronous_mode_strict"]
+    patroni.ensure_configuration(wanted)
+
+
+def wait_settled(cluster: Cluster) -> None:
+    """Wait until a primary serves, both replicas follow and every entrance leads to them."""
+    wait_primary(cluster)
+    wait_replicas(cluster)
+    _wait_entrances(cluster)
+
+
+def _wait_entrances(cluster: Cluster) -> None:
+    """Wait until a row written through each R/W entrance reads back through each other."""
+
+    def missing() -> str | None:
+        try:
+            connect.round_trip(cluster)
+        except (psycopg.Error, CitadelleError) as error:
+            return str(error).strip().splitlines()[0]
+        return None
+
+    wait_until(missing, "Écriture puis lecture", ENTRANCES_SECONDS, "Voir « invoke status ».")
+
+
+def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
+    """Wait until nothing keeps the cluster from being healthy."""
+
+    def missing() -> str | None:
+        return "; ".join(status.health(cluster).problems()) or None
+
+    advice = "Voir « invoke status » et « invoke logs »."
+    wait_until(missing, "Cluster sain", seconds, advice)
+
+
+def report(cluster: Cluster, steps: Steps) -> None:
+    """Show members, roles and addresses, then how long everything took."""
+    console.print(show.cluster(status.observe(cluster)))
+    total = sum(seconds for _, seconds in steps.durations)
+    console.print(f"Prêt en {total:.0f} s. Autorité des clients : build/pki/server/ca.crt")

@@ -1,0 +1,62 @@
+"""A running cluster that changes: what is remembered elsewhere than in the delivered files.
+
+etcd keeps its members' peer addresses in its own data; a new ETCD_PEER_PORT must be told to the
+old quorum before the members restart on it (etcd operations guide, « Update advertise peer
+URLs »). The kernel keeps a pod's packet filter: who is expected there may change without a
+restart. Everything else follows from the delivered files.
+"""
+
+from __future__ import annotations
+
+from citadelle import pki
+from citadelle.clients import engine, etcd
+from citadelle.deploy import compose, containers, render
+from citadelle.model.cluster import Cluster
+
+
+def _last(cluster: Cluster) -> dict[str, str]:
+    """Return what the last `up` of this cluster remembers; nothing when it was another's."""
+    values = compose.read_env(cluster.home.compose_env)
+    ca = pki.fingerprint(cluster.home)
+    same = (values.get("CLUSTER_NAME"), values.get("CA_FINGERPRINT")) == (cluster.name, ca)
+    return values if same else {}
+
+
+def filter_anew(cluster: Cluster) -> None:
+    """Load the pods' packet filters where they run, if any has changed since the last `up`.
+
+    Each at once or not at all (nft): no packet passes unseen. Before they are delivered and
+    remembered, so that what interrupts it is made good by the next `up`.
+    """
+    last, topology = _last(cluster), cluster.topology
+    wanted = compose.remembered(topology, pki.authorities(cluster.home))[compose.FILTERS]
+    if last.get(compose.FILTERS, wanted) == wanted:
+        return
+    running = containers.health(cluster)
+    for container in topology.containers:
+        if container.name in topology.holders and running[container.name] == "healthy":
+            text = render.files(topology, container, "")[compose.FILTER]
+            name = topology.container(container.name)
+            engine.execute(name, "nft", "--file", "-", stdin=text.encode())
+
+
+def old_etcd(cluster: Cluster) -> Cluster | None:
+    """Return the cluster as etcd last ran in it, if its peer port was another one."""
+    values = _last(cluster)
+    peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
+    if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
+        return None
+    return cluster.with_settings(etcd_client_port=int(client), etcd_peer_port=int(peer))
+
+
+def move_peers(old: Cluster, new: Cluster) -> None:
+    """Tell the quorum, still on its old ports, where its members will be."""
+    compose.run(new, "up", "--detach", "--no-build", *map(new.topology.service, new.etcd))
+    etcd.wait_quorum(old)
+    client = etcd.Etcd(old)
+    client.login("root", new.settings.etcd_root_password.reveal())
+    port = new.settings.etcd_peer_port
+    for member in client.call("/cluster/member/list", {})["members"]:
+        urls = [f"https://{member['name']}:{port}"]
+        if member["peerURLs"] != urls:
+            client.call("/cluster/member/update", {"ID": member["ID"], "peerURLs": urls})

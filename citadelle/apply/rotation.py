@@ -1,0 +1,205 @@
+"""Passwords and authorities replaced under load, by changes that old and new machines share.
+
+Interrupted, the same command goes on from what lies on disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+import httpx
+
+from citadelle import pki
+from citadelle.apply import deadman, lifecycle, pause, roll
+from citadelle.apply.node_restart import DRAIN_SECONDS
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.clients import engine, etcd_users, pgbouncer, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, delivery, images
+from citadelle.model import credentials, env
+from citadelle.model.cluster import Cluster
+from citadelle.model.inventory import PLANES
+from citadelle.model.roles import Role
+from citadelle.model.variables import Secret
+from citadelle.pki import overlap
+from citadelle.pki.overlap import Stage
+
+# Planes that somebody outside the cluster trusts, and who.
+OUTSIDE = {
+    "server": "les applications (sslrootcert)",
+    "admin": "ce qui lit les pages de HAProxy et de la supervision",
+    "syslog": "votre collecteur et vos relais d'alertes, s'ils ont nos certificats",
+}
+# Known to the cluster's components alone; BACKUP_KEY stays: what it has encrypted would not open.
+PASSWORDS = tuple(
+    c.secret
+    for c in credentials.CREDENTIALS
+    if not c.rolling and c.secret != "BACKUP_KEY"  # noqa: S105  # a name
+)
+# Patroni reads its file again between two rounds, of PATRONI_LOOP_WAIT seconds at most.
+RELOAD_SECONDS = 120
+# Files travel to each machine meanwhile: more than a switchover takes.
+PAUSE_SECONDS = 30
+ADVANCE = {
+    Stage.ALONE: overlap.announce,
+    Stage.ANNOUNCED: overlap.hand_over,
+    Stage.ISSUING: overlap.retire,
+}
+
+
+def authorities(
+    cluster: Cluster, planes: Collection[str], drain_seconds: float = DRAIN_SECONDS
+) -> None:
+    """Replace the authorities of these planes.
+
+    All steps of a plane that components alone know; of the others one, for who is outside must
+    have the new authority before it issues, and the new certificates before the old one goes.
+    """
+    for plane in planes:
+        overlap.finish(cluster, plane)
+    # What an interruption left: no step before everybody has the last one. It may only now be
+    # there: who is outside has not been given it.
+    if delivery.pending(cluster):
+        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+        planes = [plane for plane in planes if plane not in OUTSIDE]
+    _advance(cluster, planes, drain_seconds)
+
+
+def _advance(cluster: Cluster, planes: Collection[str], drain_seconds: float) -> None:
+    """Take each plane a step further, and those inside the cluster to the end."""
+    while planes:
+        for plane in planes:
+            ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
+        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+        planes = [
+            plane
+            for plane in planes
+            if plane not in OUTSIDE and overlap.stage(cluster.home, plane) is not Stage.ALONE
+        ]
+
+
+def everything(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+    """Replace all that the cluster alone knows, and every certificate, in three rolls.
+
+    The first one brings the new passwords, the new certificates and the new authorities at once:
+    nodes with and without them work together.
+    """
+    _change_passwords(cluster, drain_seconds)
+    cluster = Cluster.load(cluster.home)
+    planes = [plane for plane in PLANES if plane not in OUTSIDE]
+    for plane in planes:
+        overlap.finish(cluster, plane)
+    pki.renew(cluster)
+    _advance(cluster, planes, drain_seconds)
+
+
+def certificates(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+    """Issue every certificate anew, with another key."""
+    pki.renew(cluster)
+    roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+
+
+def passwords(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+    """Give every internal password another value; pooled clients wait for a second or two."""
+    _change_passwords(cluster, drain_seconds)
+    # What runs has read its files already; but `up` would restart all of it at once.
+    roll.run(Cluster.load(cluster.home), drain_seconds=drain_seconds, changed=True)
+
+
+def _change_passwords(cluster: Cluster, drain_seconds: float) -> None:
+    """Have everybody use the new ones; some still remember the old file.
+
+    From etcd's on, `up` would end it too, with a cut: .env has the new ones.
+    """
+    old, new = _renewed(cluster, drain_seconds)
+    steps, image = Steps(), images.name(new.topology, "pod")
+    poolers = [c for c in new.topology.readers if c.role is Role.PGBOUNCER]
+    with steps.step("etcd"):
+        delivery.deliver(new, image, [c for c in new.topology.readers if c not in poolers])
+        # Patroni then finds the password in what was delivered (docker/patroni/etcd3.py).
+        etcd_users.change_root(new, old.settings.etcd_root_password)
+        etcd_users.ensure_auth(new)
+        compose.write(new)
+    with steps.step("Patroni"):
+        _reload_patroni(new)
+        # Whoever replicates has the new ones from now on.
+        _change_roles(new, accounts.PATRONI_ROLES)
+    if any(_opens(new, pooler) for pooler in new.pgbouncer):
+        # An interruption came after their role had changed: the others follow at once.
+        delivery.deliver(new, image, poolers)
+        _reload_poolers(new)
+        old = new
+    with pause.paused(old, steps, seconds=PAUSE_SECONDS) as held, steps.step("PgBouncer"):
+        # First: should a machine die now, the old password still opens everywhere.
+        delivery.deliver(new, image, poolers)
+        _change_roles(new, accounts.OWN_ROLES)
+        _reload_poolers(new)
+    if problem := held.problem():
+        console.print(f"[yellow]![/] {plain(problem)}")
+    # What a pooler was refused while its role had another password than its file, it remembers.
+    lifecycle.wait_healthy(new)
+    new.home.rotation.unlink()
+
+
+def _renewed(cluster: Cluster, drain_seconds: float) -> tuple[Cluster, Cluster]:
+    """Return the cluster with the old passwords, which are kept meanwhile, and with new ones."""
+    kept = cluster.home.rotation
+    if not kept.exists():
+        # Nothing else may be pending: it would be delivered too.
+        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+        known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
+        files.replace(kept, compose.env_file(known).encode(), 0o600)
+    before, cluster = compose.read_env(kept), Cluster.load(cluster.home)
+    if before["ETCD_ROOT_PASSWORD"] == cluster.settings.etcd_root_password.reveal():
+        env.change(cluster.home, {name: env.draw() for name in PASSWORDS})
+    secrets = {name.lower(): Secret(value) for name, value in before.items()}
+    return cluster.with_settings(**secrets), Cluster.load(cluster.home)
+
+
+def _reload_patroni(new: Cluster) -> None:
+    """Have Patroni read its file again, and wait until each knows the new password of its API."""
+    patroni = Patroni(new)
+    for node in new.pg:
+        # Not by `docker kill`: to the engine, any signal means that the container is to stay down.
+        engine.execute(new.topology.container(node), "sh", "-c", "kill -HUP 1")
+
+    def missing() -> str | None:
+        return ", ".join(node for node in new.pg if not _obeys(patroni, node)) or None
+
+    wait_until(missing, "Patroni", RELOAD_SECONDS, "Relancez la même commande.")
+
+
+def _obeys(patroni: Patroni, node: str) -> bool:
+    """Tell whether a node takes an order; this one has no effect: there is nothing to cancel."""
+    try:
+        answer = patroni.request(node, "DELETE", "/restart", auth=patroni.auth)
+    except httpx.HTTPError:
+        return False
+    return answer.status_code in (httpx.codes.OK, httpx.codes.NOT_FOUND)
+
+
+def _change_roles(new: Cluster, prefixes: Sequence[str]) -> None:
+    run = partial(postgres.run_sql, new.topology, Patroni(new).require_leader())
+    accounts.ensure_roles(new.topology, run, prefixes)
+
+
+def _reload_poolers(cluster: Cluster) -> None:
+    """Have each read its files again, by its own socket: the account there needs no password."""
+    port = f"--port={cluster.settings.pgbouncer_port}"
+    order = ("--no-psqlrc", "--quiet", "--command=RELOAD", pgbouncer.CONSOLE)
+    way = ("psql", f"--host={deadman.DIRECTORY}", port, "--username=pgbouncer", "--no-password")
+    for pooler in cluster.pgbouncer:
+        engine.execute(cluster.topology.container(pooler), *way, *order)
+
+
+def _opens(cluster: Cluster, pooler: str) -> bool:
+    """Tell whether a pooler's console takes the password of .env."""
+    try:
+        pgbouncer.console(cluster, pooler).close()
+    except CitadelleError:
+        return False
+    return True

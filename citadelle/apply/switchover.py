@@ -1,0 +1,297 @@
+"""A planned switchover that no pooled client notices: they wait a moment, nothing fails.
+
+Checks, checkpoints (so that stopping and promoting are quick), PAUSE, Patroni's switchover,
+both load balancers on the new primary, RESUME. Only a synchronous standby is promoted: it has
+every acknowledged write.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import httpx
+
+from citadelle.apply import etcd_leader, pause
+from citadelle.apply.pause import Pause
+from citadelle.base import progress
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import decimal
+from citadelle.base.progress import Steps, console, wait_until
+from citadelle.clients import engine, etcd, haproxy, pgbouncer, postgres
+from citadelle.clients.haproxy import Routing
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.pgbouncer import Database
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
+from citadelle.observe import words
+
+# What a synchronous standby may still have to replay: less than a second of work.
+LAG_BYTES = 16 * 1024 * 1024
+# For so long after this file is touched, no reader holds back replay (docker/monitor/readers.py).
+END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
+# Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
+ORDER_SECONDS = 25.0
+# What Patroni, then both load balancers, take while clients wait (docs/delais.md): with less
+# time left the order would only be half of a switchover.
+NEEDED_SECONDS = 3.0
+# The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
+STANDBY_SECONDS = 120.0
+STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
+
+
+# Rows of Patroni's GET /cluster, by node.
+Members = Mapping[str, dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class SwitchoverPlan:
+    """What will happen: who hands over to whom, seen from which timeline."""
+
+    leader: str
+    target: str
+    timeline: int
+
+
+@dataclass(frozen=True)
+class Switchover:
+    """What happened; seconds. ``problem`` is what clients may have noticed, if anything."""
+
+    plan: SwitchoverPlan
+    timeline: int
+    pauses: dict[Database, float]
+    seconds: float
+    problem: str | None
+
+
+def run(cluster: Cluster, steps: Steps, target: str = "") -> Switchover:
+    """Hand over to the target, or to the synchronous standby.
+
+    Raises:
+        CitadelleError: with nothing changed when it is not safe or a transaction lasts too
+            long; with every client resumed when Patroni did not do it in time.
+    """
+    start, late = time.monotonic(), ""
+    patroni, balancers = Patroni(cluster), Routing(cluster)
+    with steps.step("Vérifications"):
+        plan = prepare(cluster, target, end_readers=True)
+    with steps.step("Points de contrôle"):
+        _checkpoint(cluster.topology, plan)
+    with pause.paused(cluster, steps) as held:
+        with steps.step("Bascule par Patroni"):
+            timeline = _promote(patroni, plan, held)
+        with steps.step("Répartiteurs : écritures vers le nouveau primaire"):
+            _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
+            held.resume(lambda database: not database.read_only)
+        with steps.step("Répartiteurs : lectures vers les seuls réplicas"):
+            # A load balancer cuts the sessions of a server that it declares lost: readers come
+            # back once it has stopped counting the new primary among the replicas.
+            try:
+                _wait(held, lambda: haproxy.reads_from(balancers.routes(), plan.target))
+            except CitadelleError:
+                # Writes go on already, on the new primary: there is nothing to undo.
+                late = (
+                    "Bascule faite, mais un répartiteur envoyait encore des lectures au nouveau "
+                    "primaire : des lecteurs ont pu voir une erreur."
+                )
+            held.resume()
+    seconds = time.monotonic() - start
+    with steps.step("Un réplica synchrone suit le nouveau primaire"):
+        # Until then, nobody could succeed it without a loss.
+        alone = partial(_alone, patroni, plan.target)
+        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
+    etcd_leader.keep_apart(cluster, steps)
+    return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
+
+
+def _alone(patroni: Patroni, leader: str) -> str | None:
+    """Return what the nodes do while none is a synchronous standby."""
+    rows = _cluster(patroni, leader)["members"]
+    if any(row["role"] == "sync_standby" for row in rows):
+        return None
+    return ", ".join(f"{row['name']} {words.state(row['state'])}" for row in rows)
+
+
+def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
+    """Return what would happen; CitadelleError with every reason why it must not."""
+    patroni = Patroni(cluster)
+    leader = patroni.require_leader()
+    # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
+    # backup ends two, looks like a delay.
+    seen, members, chosen = _look(cluster, leader, target, cluster.settings.patroni_loop_wait + 1)
+    problems = cluster_problems(seen) + etcd.alarms(cluster)
+    row = members.get(chosen, {})
+    if chosen in cluster.pg and patroni.damaged(chosen):
+        problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
+    if end_readers and not problems and row.get("role") == "sync_standby" and not _near(row):
+        console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
+        engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
+        seen, members, chosen = _look(cluster, leader, target, REPLAY_SECONDS)
+    problems += target_problems(cluster.topology, members, leader, chosen)
+    if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
+        problems.append(wrong)
+    with pgbouncer.consoles(cluster) as consoles:
+        pause.found(cluster.topology, consoles)
+    if problems:
+        raise CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
+    return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
+
+
+def _look(
+    cluster: Cluster, leader: str, target: str, seconds: float
+) -> tuple[dict[str, Any], Members, str]:
+    """Return the cluster, its members and the target, once that is near or the time is over."""
+    patroni, deadline = Patroni(cluster), time.monotonic() + seconds
+    while True:
+        seen = _cluster(patroni, leader)
+        members = {row["name"]: row for row in seen["members"]}
+        chosen = target or choose(cluster.topology, members)
+        if _near(members.get(chosen, {})) or time.monotonic() > deadline:
+            return seen, members, chosen
+        time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
+
+
+def _cluster(patroni: Patroni, leader: str) -> dict[str, Any]:
+    try:
+        found: dict[str, Any] = patroni.request(leader, "GET", "/cluster").json()
+    except (httpx.HTTPError, ValueError) as error:
+        raise CitadelleError(
+            f"{leader} ne répond plus ({error}) : voir « invoke status »."
+        ) from None
+    return found
+
+
+def choose(topology: Topology, members: Members) -> str:
+    """Return the best synchronous standby: preferred datacentre, then priority; "" if none.
+
+    Patroni may still have a node that is being removed.
+    """
+    ready = [n for n in topology.pg if members.get(n, {}).get("role") == "sync_standby"]
+    return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
+
+
+def _near(row: Mapping[str, Any]) -> bool:
+    """Tell whether a node has next to nothing to receive or to replay; "unknown" is not near."""
+    lags = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
+
+
+def cluster_problems(seen: dict[str, Any]) -> list[str]:
+    """Return what in Patroni's GET /cluster keeps it from switching over, in French."""
+    problems = []
+    if seen.get("pause"):
+        problems.append("Patroni est en pause (« patronictl resume » d'abord)")
+    if seen.get("scheduled_switchover"):
+        problems.append("une bascule est déjà programmée (« patronictl flush » d'abord)")
+    return problems
+
+
+def target_problems(topology: Topology, members: Members, leader: str, node: str) -> list[str]:
+    """Return why this node must not be the next primary, in French."""
+    if not node:
+        return ["aucun réplica synchrone : lui seul a toutes les écritures acquittées"]
+    if node not in members:
+        return [f"{node} inconnu (nœuds : {', '.join(sorted(members))})"]
+    if node == leader:
+        return [f"{node} est déjà le primaire"]
+    row = members[node]
+    tags = row.get("tags", {})
+    lags = [row.get(key, 0) for key in ("lag", "replay_lag")]
+    found = {
+        f"{node} n'est pas synchrone ({words.role(row['role'])}) : des écritures acquittées "
+        "pourraient y manquer": row["role"] != "sync_standby",
+        f"{node} ne réplique pas ({words.state(row['state'])})": row["state"] != "streaming",
+        f"{node} est en retard : {lags[0]} octets à recevoir, {lags[1]} à rejouer (au plus "
+        f"{LAG_BYTES})": not _near(row),
+        f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
+        or bool(tags.get("nofailover")),
+        f"{node} attend un redémarrage (« invoke roll --node {node} » d'abord)": bool(
+            row.get("pending_restart")
+        ),
+    }
+    return [problem for problem, present in found.items() if present]
+
+
+def _checkpoint(topology: Topology, plan: SwitchoverPlan) -> None:
+    """Write what is in memory now, not while clients wait."""
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(partial(postgres.checkpoint, topology), (plan.leader, plan.target)))
+
+
+def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
+    """Order the switchover; return the new timeline once the target is out of recovery.
+
+    Raises:
+        CitadelleError: before the order when too little of the pause is left for it to end.
+    """
+    if held.left() < NEEDED_SECONDS:
+        raise CitadelleError(
+            "Les PgBouncer ont mis trop longtemps à suspendre leurs clients : rien n'a été "
+            "changé, ils continuent. Réessayez quand la machine sera moins chargée."
+        )
+    pool = ThreadPoolExecutor(1)
+    order = pool.submit(_order, patroni, plan)
+    state: dict[str, Any] = {}
+
+    def missing() -> str | None:
+        nonlocal state
+        state = patroni.state(plan.target)
+        return None if _refusal(order) else _unpromoted(plan, state)
+
+    try:
+        _wait(held, missing)
+    finally:
+        # Patroni's answer comes after clients have gone on: nobody waits for it.
+        pool.shutdown(wait=False)
+    if refusal := _refusal(order):
+        raise CitadelleError(
+            f"Patroni refuse la bascule ({refusal}) : {plan.leader} reste le primaire, les "
+            "clients continuent."
+        )
+    return int(state["timeline"])
+
+
+def _order(patroni: Patroni, plan: SwitchoverPlan) -> httpx.Response:
+    body = {"leader": plan.leader, "candidate": plan.target}
+    options = {"body": body, "auth": patroni.auth, "seconds": ORDER_SECONDS}
+    return patroni.request(plan.leader, "POST", "/switchover", **options)
+
+
+def _refusal(order: Future[httpx.Response]) -> str:
+    """Return Patroni's words as soon as it says no."""
+    if not order.done() or order.exception() or not order.result().is_error:
+        return ""
+    answer = order.result()
+    return f"{answer.status_code} {answer.text.strip()}"
+
+
+def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
+    """Return what the target still is, until it serves as the primary."""
+    # Not /primary's code alone: it is 200 as soon as the lock is held, before the promotion.
+    if state.get("role") == "primary" and int(state.get("timeline") or 0) > plan.timeline:
+        return None
+    return f"{plan.target} : {state.get('role', 'muet')} {state.get('state', '')}".strip()
+
+
+def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
+    """Wait as long as clients may be held: then they go on, whoever is the primary."""
+    advice = "Les clients continuent ; voir « invoke status » : Patroni peut avoir fini depuis."
+    wait_until(missing, "Bascule", held.left(), advice, poll=haproxy.POLL_SECONDS)
+
+
+def show(outcome: Switchover) -> None:
+    """Print who is the primary now and how long each pooler's clients waited."""
+    grid = progress.table("Attente des clients", "PgBouncer", "Base", "Pause (ms)")
+    for database, seconds in sorted(outcome.pauses.items(), key=lambda item: item[0].pooler):
+        grid.add_row(database.pooler, database.name, f"{1000 * seconds:.0f}")
+    console.print(grid)
+    console.print(
+        f"Primaire : {outcome.plan.leader} → {outcome.plan.target}, timeline "
+        f"{outcome.timeline}, en {decimal(outcome.seconds)} s."
+    )
+    if outcome.problem:
+        console.print(f"[red]✘[/] {outcome.problem}")

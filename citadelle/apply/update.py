@@ -1,0 +1,180 @@
+"""Debian's corrections reach the cluster: what is newer, images anew, node by node."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from packaging.utils import canonicalize_name
+
+from citadelle.apply import roll
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, table
+from citadelle.clients import engine
+from citadelle.clients.confined import owned
+from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
+from citadelle.deploy.packages import Newer, Package
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import HERE, Machine
+
+# What images hold, by their name.
+Held = Mapping[str, Sequence[Package]]
+# A lock of pip: « patroni==4.1.5 \ ».
+_LOCKED = re.compile(r"^([\w.-]+)==(\S+)", re.MULTILINE)
+# Stages without a name: those of the last hours still save the next cluster's build some time.
+_UNNAMED = ("--filter=label=fr.citadelle.stage", "--filter=until=24h")
+_SECURITY = {True: "oui", False: "", None: "?"}
+
+
+@dataclass(frozen=True)
+class News:
+    """What an update would change."""
+
+    # By version, the images in use that hold the earlier one.
+    changes: Mapping[Newer, Sequence[str]]
+    # Images must be made: Debian has newer packages, or this project's own files have changed.
+    outdated: bool
+    # Containers run other images than those that are ready for them.
+    behind: bool
+
+    def __bool__(self) -> bool:
+        return self.outdated or self.behind
+
+
+def look(cluster: Cluster, steps: Steps) -> News:
+    """Compare the images in use with those that are ready, and these with what Debian has.
+
+    Raises:
+        CitadelleError: Debian does not answer, and no bundle has brought other images.
+    """
+    image_build.take_running(cluster, steps)
+    running, ready = _running(cluster), images.ready(cluster.topology)
+    behind = bool(ready) and not _tags(running) <= _tags(ready.values())
+    best = ready or {_stage(image): image for image in running}
+    with steps.step("Paquets des images"):
+        held = packages.installed_in({*running, *best.values()})
+    with steps.step("Versions que Debian propose"):
+        newer = _newer(best, held, alone=not behind)
+    if running and ready and not (newer or behind):
+        freshness.confirm(cluster.home, running.values())
+    found = changes(running if behind else best.values(), best, held, newer)
+    return News(found, outdated=bool(newer) or not ready, behind=behind)
+
+
+def _running(cluster: Cluster) -> dict[str, str]:
+    """Return the images that the cluster's containers were made from, and their identifiers."""
+    found = containers.inspected(cluster)
+    return {
+        str(found[name]["Config"]["Image"]): str(found[name]["Image"])
+        for name in cluster.topology.container_names
+        if name in found
+    }
+
+
+def _tags(names: Iterable[str]) -> set[str]:
+    return {*map(images.tag_of, names)}
+
+
+def _stage(image: str) -> str:
+    return image.partition("/")[2].partition(":")[0]
+
+
+def _newer(best: Mapping[str, str], held: Held, *, alone: bool) -> set[Newer]:
+    """Ask Debian; without an answer there is nothing to tell, unless a bundle told something."""
+    if not best:
+        return set()
+    try:
+        return packages.newer(best["etcd"], (p for image in best.values() for p in held[image]))
+    except CitadelleError:
+        if alone:
+            raise
+        return set()
+
+
+def changes(
+    used: Iterable[str], best: Mapping[str, str], held: Held, newer: Iterable[Newer]
+) -> dict[Newer, list[str]]:
+    """Return what changes between images in use and the next ones, with Debian's newer packages.
+
+    Patroni's wheels go by the lock of this project. Whether a change closes a hole is only known
+    of what Debian offers now.
+    """
+    offered = {(one.name, one.installed): one for one in newer}
+    text = images.LOCK.read_text(encoding="utf-8")
+    locked = {canonicalize_name(name): version for name, version in _LOCKED.findall(text)}
+    found: dict[Newer, list[str]] = {}
+    for image in sorted(used):
+        following = {(one.kind, one.name): one.version for one in held[best[_stage(image)]]}
+        for one in held[image]:
+            version = following.get((one.kind, one.name), one.version)
+            if one.kind == "pypi":
+                version = locked.get(canonicalize_name(one.name), version)
+            offer = offered.get((one.name, version)) or Newer(one.name, "", version, None)
+            if offer.available != one.version:
+                row = Newer(one.name, one.version, offer.available, offer.security)
+                found.setdefault(row, []).append(_stage(image))
+    return found
+
+
+def show(news: News) -> None:
+    """Print what is newer, then what it comes to."""
+    if news.changes:
+        grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
+        for one, stages in sorted(news.changes.items(), key=lambda row: row[0].name):
+            where = "toutes" if len(set(stages)) == len(images.STAGES) else ", ".join(stages)
+            security = _SECURITY[one.security]
+            grid.add_row(one.name, one.installed, one.available, security, where)
+        if any(one.security is None for one in news.changes):
+            grid.caption = "« ? » : ni un bundle ni le verrou de Patroni ne le disent."
+        console.print(grid)
+        holes = sum(one.security is True for one in news.changes)
+        console.print(
+            f"{len(news.changes)} paquets à changer, dont {holes} pour une faille connue."
+        )
+    elif news:
+        console.print("Les fichiers des images ont changé dans le projet, pas leurs paquets.")
+    else:
+        console.print("Images à jour : Debian n'a rien de plus récent.")
+
+
+def run(cluster: Cluster, steps: Steps, news: News, drain_seconds: float) -> None:
+    """Make the images anew if they must be, then replace the nodes one by one.
+
+    Raises:
+        CitadelleError: the cluster is not healthy, or an image cannot be made: what runs stays;
+            a node did not come back: the others stay.
+    """
+    runs = bool(_running(cluster))
+    if runs:
+        roll.require(cluster, complete=False)
+    if news.outdated:
+        image_build.renew(cluster, steps)
+    if not runs:
+        console.print("Images prêtes : « invoke up » démarrera le cluster avec elles.")
+        return
+    roll.show(roll.run(cluster, drain_seconds=drain_seconds))
+    if removed := remove_old(cluster):
+        console.print(f"Anciennes images supprimées : {', '.join(removed)}.")
+
+
+def remove_old(cluster: Cluster) -> list[str]:
+    """Remove this cluster's images of other tags, which no container uses, and their bundle's."""
+    elsewhere = [machine for machine in cluster.topology.machines if machine.ssh]
+    for machine in elsewhere:
+        if old := _old(cluster, machine):
+            engine.docker("image", "rm", *old)
+    old = _old(cluster, HERE)
+    removed = [*old, *bundled.before(old)]
+    if removed:
+        engine.docker("image", "rm", *removed)
+    # A builder without BuildKit leaves the stage that installs Patroni, under no name.
+    engine.docker("image", "prune", "--force", *_UNNAMED)
+    return removed
+
+
+def _old(cluster: Cluster, machine: Machine) -> list[str]:
+    current = {images.name(cluster.topology, stage) for stage in images.STAGES}
+    used = set(engine.docker("ps", "--all", "--format={{.Image}}", on=machine).split())
+    own = owned(cluster, "image", [machine])
+    return [one for one in own if one not in current | used and _tags([one]) != {"<none>"}]

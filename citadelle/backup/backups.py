@@ -1,0 +1,220 @@
+"""Backups: taken now, told, and what an operator must know of them."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from itertools import pairwise
+
+from rich.table import Table
+
+from citadelle.backup.repository import Repository, shown
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count, duration, quantity
+from citadelle.base.progress import Steps, table, wait_advancing
+from citadelle.clients import engine, jobs, pgbackrest, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.model.planning import BACKUP_TYPES
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+
+NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
+DAY = 24 * 3600
+MEBI = 2**20
+# A commit: a restore to an earlier moment meets it, and so knows that it has reached that moment.
+SWITCH = """
+SET synchronous_commit = local;
+SELECT pg_current_xact_id() IS NULL;
+SELECT pg_walfile_name(pg_switch_wal());
+"""
+# What timeline it is of does not matter, nor a history file between two.
+LAST = """
+SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$';
+"""
+# Without any segment arriving.
+FLUSH_SECONDS = 60
+# Replicas that are not there yet are waited for, a few seconds each.
+OPEN_SECONDS = 300
+REASON_WIDTH = 240
+
+
+def summary(repository: Repository) -> str:
+    """Return, in words, how old the last backup and the last archived WAL are."""
+    now, last = datetime.now(UTC), repository.backups[-1]
+    age = duration((now - last.stop).total_seconds())
+    found = f"Dernière sauvegarde ({NAMES[last.kind]}) il y a {age}"
+    if repository.archived:
+        found += (
+            f", dernier WAL archivé il y a {duration((now - repository.archived).total_seconds())}"
+        )
+    return f"{found}."
+
+
+def warnings(
+    topology: Topology, repository: Repository | None, now: datetime | None = None
+) -> Iterator[str]:
+    """Yield, in French, what could not be restored today, and what to do."""
+    s, now = topology.settings, now or datetime.now(UTC)
+    if not topology.backup:
+        yield "aucun dépôt de sauvegardes (backup1, machines.yml) : un DELETE de trop est définitif"
+        return
+    node = topology.backup[0]
+    if len(topology.places.datacenters) > 1 and not topology.is_remote(node):
+        yield f"{node} est dans le centre préféré : le perdre emporte les sauvegardes"
+    if repository is None:
+        yield f"{node} ne dit pas ce qu'il garde : « invoke logs --node {node} »"
+        return
+    if repository.failing and repository.failing > 2 * s.backup_archive_seconds:
+        yield (
+            f"le dépôt ne reçoit plus rien depuis {duration(repository.failing)} : ce qui s'écrit "
+            "depuis ne se restaurerait pas (« invoke backup.check »)"
+        )
+    if not repository.backups:
+        yield "aucune sauvegarde, rien ne se restaurerait : « invoke backup »"
+        return
+    yield from damage(repository)
+    yield from holes(repository, s)
+    age = (now - repository.backups[-1].stop).total_seconds()
+    longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
+    if age > (longest + 1) * DAY:
+        yield f"dernière sauvegarde il y a {int(age // DAY)} jours : « invoke backup.check »"
+
+
+def damage(repository: Repository) -> Iterator[str]:
+    """Yield, in French, the backups and the segments that are known to be damaged."""
+    advice = " : « invoke backup --kind complète »"
+    for one in (one for one in repository.backups if one.damage):
+        needed = advice if repository.backups[-1].damage else ""
+        yield f"la sauvegarde {one.label} est abîmée ({one.damage}){needed}"
+    if wal := repository.damaged_wal:
+        yield f"{quantity(len(wal), 'segment illisible')} dans les archives, à partir de {wal[0]}"
+    if repository.unexplained:
+        yield f"pgbackrest verify trouve une erreur au dépôt, sans nommer de sauvegarde{advice}"
+
+
+def holes(repository: Repository, s: Settings) -> Iterator[str]:
+    """Yield the times that cannot be restored, and whether the last one lasts."""
+    spans = repository.spans()
+    for before, after in pairwise(spans):
+        hole = f"{shown(before.end, s)} et le {shown(after.start, s)}"
+        yield f"trou dans les archives : rien ne se restaure entre le {hole}"
+    if spans and any(gap["next"] > repository.backups[-1].first for gap in repository.gaps):
+        yield (
+            f"trou dans les archives depuis le {shown(spans[-1].end, s)} : rien de plus récent ne "
+            "se restaure avant la prochaine sauvegarde (« invoke backup --kind incrémentale »)"
+        )
+
+
+def require(topology: Topology) -> None:
+    """Raise CitadelleError unless machines.yml has a repository."""
+    if not topology.backup:
+        raise CitadelleError(
+            "Aucun dépôt de sauvegardes : ajoutez backup1 à machines.yml, puis « invoke certs up »."
+        )
+
+
+def open_repository(cluster: Cluster, steps: Steps) -> None:
+    """Make a repository this cluster's: until then it refuses what PostgreSQL sends.
+
+    An empty one, or one that has only known another major version.
+    """
+    if not cluster.topology.backup:
+        return
+    known = pgbackrest.state(cluster.topology)
+    order = "stanza-create" if known["archived"] is None else "stanza-upgrade"
+    if order == "stanza-create" or known["version"] != cluster.settings.pg_major:
+        with steps.step("Dépôt des sauvegardes"):
+            pgbackrest.order(cluster.topology, order, seconds=OPEN_SECONDS)
+
+
+def ensure_first(cluster: Cluster, steps: Steps) -> None:
+    """Take the first backup if there is none."""
+    if cluster.topology.backup and not pgbackrest.state(cluster.topology)["backups"]:
+        with steps.step("Première sauvegarde") as tell:
+            take(cluster, "full", tell)
+
+
+def take(
+    cluster: Cluster, kind: str, tell: Callable[[str], None], *, attach: bool = False
+) -> jobs.Row:
+    """Take a backup after the one under way; with ``attach``, that one if it is of this kind.
+
+    Raises:
+        CitadelleError: with pgBackRest's own reason.
+    """
+    if pgbackrest.outdated(cluster.topology):  # the backup that one takes before an upgrade
+        pgbackrest.order(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
+        return {}
+    return _job(cluster, "Sauvegarde", tell, kind, *(["attach"] if attach else []))
+
+
+def verify(cluster: Cluster, tell: Callable[[str], None]) -> None:
+    """Have every backup and segment read; the repository's state then says what is damaged."""
+    pgbackrest.require_current(cluster.topology)
+    _job(cluster, "Vérification", tell, "verify", "attach")
+
+
+def _job(cluster: Cluster, what: str, tell: Callable[[str], None], *words: str) -> jobs.Row:
+    container = pgbackrest.jobs(cluster.topology)
+    with jobs.reports("exec", container, *pgbackrest.program("jobs"), *words) as rows:
+        end = jobs.watch(rows, tell)
+    if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
+        raise CitadelleError(f"{what} impossible : {reason(error)}")
+    return end
+
+
+def reason(said: str) -> str:
+    """Return what pgBackRest says went wrong, without its dates and repetitions."""
+    last = said.rpartition("ERROR: ")[2]
+    return textwrap.shorten(last, REASON_WIDTH, placeholder="…") or "aucune explication"
+
+
+def flush(cluster: Cluster) -> str:
+    """Have all that is written by now archived; return its last segment, or CitadelleError."""
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    segment = postgres.run_sql(topology, leader, SWITCH).split()[-1]
+
+    def missing() -> str | None:
+        last = postgres.run_sql(topology, leader, LAST).strip()
+        return None if last[8:] >= segment[8:] else f"dernier segment arrivé : {last or 'aucun'}"
+
+    advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
+    wait_advancing(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
+    return segment
+
+
+def dropped(topology: Topology, segment: str) -> Iterator[str]:
+    """Yield, in French, that the repository lacks a segment which PostgreSQL takes for archived."""
+    # Its folder may not exist: nothing printed means that the segment is absent.
+    script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
+    if not engine.execute(
+        pgbackrest.jobs(topology), "sh", "-c", script, "sh", segment[:16], segment
+    ):
+        yield f"le segment {segment} a été abandonné : le disque du primaire est presque plein"
+
+
+def flush_whole(cluster: Cluster) -> None:
+    """As `flush`, and CitadelleError when the last segment was given up."""
+    for problem in dropped(cluster.topology, flush(cluster)):
+        raise CitadelleError(f"WAL au dépôt : {problem}.")
+
+
+def listed(repository: Repository, settings: Settings) -> Table:
+    """Return the backups as a table of 80 columns, and what can be restored below it."""
+    sizes = ("Données (Mio)", "Au dépôt (Mio)")
+    grid = table("Sauvegardes", "Fin", "Sorte", *sizes, "État", numbers=sizes)
+    for one in repository.backups:
+        good = "[red]pages abîmées[/]" if one.error else "saine"
+        good = "[red]abîmée[/]" if one.damage else good
+        row = (shown(one.stop, settings), NAMES[one.kind])
+        grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
+    lines = [
+        f"Restaurable : du {shown(span.start, settings)} au {shown(span.end, settings)}."
+        for span in repository.spans()
+    ]
+    if repository.verified:
+        lines.append(f"Relues (pgbackrest verify) le {shown(repository.verified, settings)}.")
+    grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"
+    return grid

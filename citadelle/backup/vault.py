@@ -1,0 +1,165 @@
+"""What nothing can recreate, in one file under a passphrase: secrets, authorities, places.
+
+An age file (age-encryption.org) that holds a tar archive: `age --decrypt` and `tar` open it where
+this project is not.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import tarfile
+from collections.abc import Mapping
+from datetime import date
+from pathlib import Path
+
+import pyrage
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.deploy.freshness import today
+
+COMMAND = "« invoke vault.export »"
+# age's own scrypt makes each guess cost a second; four words of a dictionary are as long.
+SHORTEST = 16
+# The files of a cluster weigh some hundred kilobytes.
+LARGEST_BYTES = 64 * 1024 * 1024
+
+
+def contents(home: Home) -> dict[str, Path]:
+    """Return the files to keep, by their name below the home."""
+    found = (*_alone(home), *sorted(home.pki.glob("*/*")), *sorted(home.mirror.glob("*")))
+    kept = (path for path in found if path.is_file() and _kept(home, path))
+    return {str(path.relative_to(home.path)): path for path in kept}
+
+
+def _alone(home: Home) -> tuple[Path, ...]:
+    """Return those that lie in no folder of the certificates'."""
+    return (
+        home.env_file,
+        home.machines,
+        home.signing_key,
+        home.takeover,
+        home.upgrade,
+        home.identity,
+        # Of the house's own servers (SYSLOG_CA, ALERT_CA), where the docs have them put.
+        *sorted(home.path.glob("*.crt")),
+    )
+
+
+def _kept(home: Home, path: Path) -> bool:
+    """Tell whether a vault may hold this: whoever made one could otherwise write anywhere."""
+    certificate = path.parent.parent == home.pki and path.suffix in (".crt", ".key")
+    house = path.parent == home.path and path.suffix == ".crt"
+    known = certificate or house or path.parent == home.mirror
+    return path in _alone(home) or (known and ".." not in path.parts)
+
+
+def export(home: Home, passphrase: str, target: Path) -> list[str]:
+    """Write the vault, read it again as it lies there, and return the names in it.
+
+    Raises:
+        CitadelleError: for a short passphrase, or when there is nothing to keep.
+    """
+    if len(passphrase) < SHORTEST:
+        raise CitadelleError(f"Phrase de passe trop courte : {SHORTEST} caractères au moins.")
+    if not home.env_file.is_file() or not home.pki.is_dir():
+        raise CitadelleError("Rien à garder : ni .env ni certificats (« invoke certs »).")
+    kept = {name: path.read_bytes() for name, path in contents(home).items()}
+    files.replace(target, pyrage.passphrase.encrypt(_archive(kept), passphrase), 0o600)
+    if _opened(target, passphrase) != kept:
+        raise CitadelleError(f"{target} ne rend pas ce qu'on y a mis : disque défaillant ?")
+    _remember(home, kept)
+    return list(kept)
+
+
+def restore(home: Home, passphrase: str, source: Path) -> list[str]:
+    """Put back what a vault holds, and return the names written; what is there already stays.
+
+    Raises:
+        CitadelleError: with nothing written, for a wrong passphrase, or when a file is there with
+            other contents.
+    """
+    kept = _opened(source, passphrase)
+    there = {name: path.read_bytes() for name, path in contents(home).items()}
+    if other := [name for name, data in there.items() if kept.get(name) != data]:
+        shown = ", ".join(other[:3]) + (f" et {len(other) - 3} de plus" if other[3:] else "")
+        raise CitadelleError(
+            f"D'autres fichiers sont déjà ici ({shown}) : rien n'a été écrit. Ouvrez le coffre "
+            "dans un clone neuf, ou déplacez d'abord .env, machines.yml, build/ et les *.crt."
+        )
+    missing = [name for name in kept if name not in there]
+    for name in missing:
+        _put(home, name, kept[name])
+    _remember(home, kept)
+    return missing
+
+
+def advice(home: Home) -> str | None:
+    """Say what the last vault lacks, in French; None when it holds everything."""
+    if not home.vault.is_file():
+        return f"Aucun coffre : les secrets et les autorités ne sont qu'ici ({COMMAND})."
+    last = json.loads(home.vault.read_bytes())
+    now = _digests({name: path.read_bytes() for name, path in contents(home).items()})
+    changed = sorted(name for name in now if last["files"].get(name) != now[name])
+    if not changed:
+        return None
+    more = f" et {len(changed) - 1} de plus" if changed[1:] else ""
+    day = date.fromisoformat(last["date"])
+    return f"Le coffre du {day:%d/%m/%Y} est dépassé : {changed[0]}{more} ({COMMAND})."
+
+
+def _archive(kept: Mapping[str, bytes]) -> bytes:
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for name, data in kept.items():
+            entry = tarfile.TarInfo(name)
+            entry.size, entry.mode = len(data), _mode(name)
+            archive.addfile(entry, io.BytesIO(data))
+    return buffer.getvalue()
+
+
+def _opened(source: Path, passphrase: str) -> dict[str, bytes]:
+    """Return the files of a vault by name; CitadelleError when it is none of ours."""
+    if source.stat().st_size > LARGEST_BYTES:
+        raise CitadelleError(f"{source} est trop grand pour un coffre.")
+    try:
+        text = pyrage.passphrase.decrypt(source.read_bytes(), passphrase)
+    except pyrage.DecryptError:
+        raise CitadelleError(
+            f"{source} ne s'ouvre pas : phrase de passe fausse, ou fichier abîmé. Rien n'a été "
+            "écrit."
+        ) from None
+    try:
+        with tarfile.open(fileobj=io.BytesIO(text)) as archive:
+            found = {entry.name: archive.extractfile(entry) for entry in archive}
+            kept = {name: file.read() for name, file in found.items() if file}
+    except tarfile.TarError:
+        kept, found = {}, {"aucune archive": None}
+    if strange := [n for n in found if n not in kept or not _kept(Home(Path()), Path(n))]:
+        raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({strange[0]}).")
+    return kept
+
+
+def _mode(name: str) -> int:
+    return 0o644 if name.endswith((".crt", ".yml", ".json")) else 0o600
+
+
+def _put(home: Home, name: str, data: bytes) -> None:
+    path = home.path / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if home.pki in path.parents:
+        home.pki.chmod(0o700)
+        path.parent.chmod(0o700)
+    files.replace(path, data, _mode(name))
+
+
+def _remember(home: Home, kept: Mapping[str, bytes]) -> None:
+    found = {"date": str(today()), "files": _digests(kept)}
+    files.replace(home.vault, json.dumps(found, indent=1).encode())
+
+
+def _digests(kept: Mapping[str, bytes]) -> dict[str, str]:
+    return {name: hashlib.sha256(data).hexdigest() for name, data in kept.items()}

@@ -1,0 +1,35 @@
+"""Where the operator's tools run: beside the first PostgreSQL whose machine answers."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from citadelle.base.errors import CitadelleError
+from citadelle.deploy import compose, containers, delivery
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import OPERATOR, TOOLS
+
+
+def command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
+    """Return the docker arguments that run a program there, in a container that goes with it."""
+    compose.ensure(cluster)
+    found = _placed(cluster)
+    options = ("--rm", "--no-deps", *(() if terminal else ("--no-TTY",)))
+    return compose.command(found, "run", *options, found.topology.service(TOOLS), *argv)
+
+
+def _placed(cluster: Cluster) -> Cluster:
+    """Return the cluster with its tools on a machine that answers, and their files there.
+
+    Raises:
+        CitadelleError: when none does that has a PostgreSQL.
+    """
+    silent = containers.silent(cluster, cluster.pg)
+    if cluster.pg[0] not in silent:
+        return cluster
+    if not (left := [node for node in cluster.pg if node not in silent]):
+        raise CitadelleError("Aucune machine de PostgreSQL ne répond : voir « invoke status ».")
+    topology = dataclasses.replace(cluster.topology, tools_on=cluster.topology.machine(left[0]))
+    found = dataclasses.replace(cluster, topology=topology)
+    delivery.deliver(found, compose.image(cluster, "pod"), [OPERATOR])
+    return found

@@ -1,0 +1,91 @@
+"""Whether the machines can carry the cluster; nothing is put on them for it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+
+from rich.table import Table
+
+from citadelle import pki
+from citadelle.base.numbers import decimal
+from citadelle.base.progress import Steps, plain, table
+from citadelle.clients import engine
+from citadelle.clients.ssh import UnreachableError
+from citadelle.machines import preflight, reach, survey
+from citadelle.machines.reach import Closed
+from citadelle.machines.survey import Survey
+from citadelle.model.cluster import Cluster
+from citadelle.model.firewall import Entrance, entrances
+from citadelle.model.located import Machine
+
+
+@dataclass
+class Fitness:
+    """What is wrong with a machine; ``seen`` is None when it does not answer."""
+
+    problems: list[str]
+    seen: Survey | None = None
+    # The ports that nodes will have, and nobody has: none once the cluster is there.
+    free: set[int] = field(default_factory=set)
+
+
+def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
+    """Look at every machine, then at the ways between those that answer."""
+    doors = entrances(cluster.topology)
+    with steps.step("Chaque machine : SSH, Docker, horloge, place, ports"):
+        found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, doors))
+    with steps.step("D'une machine à l'autre : les ports de la table des flux"):
+        closed = _closed(found, doors)
+    for source, door in closed:
+        found[door.machine].problems.append(
+            f"{source.name} n'atteint pas le port {door.port} ({door.target}) : laissez entrer "
+            f"{source.address} (« invoke flows »)"
+        )
+    return found
+
+
+def _closed(found: dict[Machine, Fitness], doors: Iterable[Entrance]) -> list[Closed]:
+    """Try what can be tried: from machines that answer, to those that have an engine."""
+    free = {machine: one.free for machine, one in found.items() if one.seen and one.seen.engine}
+    ways = [
+        replace(door, sources=tuple(source for source in door.sources if found[source].seen))
+        for door in doors
+        if door.machine in free
+    ]
+    return reach.closed([way for way in ways if way.sources], free)
+
+
+def _judged(cluster: Cluster, machine: Machine, doors: list[Entrance]) -> Fitness:
+    try:
+        seen = survey.look(machine)
+    except UnreachableError as error:
+        return Fitness([str(error).removeprefix(f"{machine.name} : ")])
+    fitness = Fitness(list(survey.problems(seen)), seen)
+    if seen.engine:
+        fitness.problems += preflight.foreign_objects(cluster, machine)
+        if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
+            return fitness  # what it needs, it has
+    wanted = {door.port for door in doors if door.machine == machine}
+    fitness.problems += survey.room(seen, wanted)
+    if machine.address in seen.facts.get("address", []):
+        fitness.free = wanted - seen.ports
+    return fitness
+
+
+def show(found: dict[Machine, Fitness]) -> Table:
+    """Return a table with one line for each problem."""
+    grid = table("Machines", "Machine", "État")
+    for machine, fitness in found.items():
+        for problem in fitness.problems:
+            grid.add_row(machine.name, f"[red]✘[/] {plain(problem)}")
+        if not fitness.problems and fitness.seen:
+            grid.add_row(machine.name, f"[green]✔[/] {_ready(fitness.seen)}")
+    return grid
+
+
+def _ready(seen: Survey) -> str:
+    memory, disk = (decimal(seen.number(fact) / 2**20) for fact in ("memory", "disk"))
+    return (
+        f"Docker {seen.engine['ServerVersion']}, libres : mémoire {memory} Gio, disque {disk} Gio"
+    )

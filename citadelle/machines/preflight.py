@@ -1,0 +1,241 @@
+"""What must hold before anything is started: nothing is touched here."""
+
+from __future__ import annotations
+
+import errno
+import re
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from ipaddress import IPv4Network
+
+from citadelle import pki
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.clients.confined import owned
+from citadelle.deploy import compose
+from citadelle.machines import survey
+from citadelle.model import credentials
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.places import NODE, refusal
+from citadelle.model.settings import FROZEN, MAJOR
+from citadelle.model.topology import Topology
+
+# As ss(8) names who listens.
+LISTENER = re.compile(r'\(\("([^"]+)",pid=(\d+)')
+
+
+def check(cluster: Cluster) -> None:
+    """Raise CitadelleError with every reason not to start, one per line."""
+    pki.require(cluster)
+    engine.require()
+    machines = cluster.topology.machines
+    problems = [
+        *_alone_elsewhere(cluster),
+        *_moved(cluster),
+        *(one for machine in machines for one in foreign_objects(cluster, machine)),
+        *_frozen(cluster),
+        *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
+        # `invoke machines.check` looks at the ports and the room of other machines.
+        *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),
+    ]
+    if problems:
+        raise CitadelleError("\n".join(problems))
+
+
+def refuse_strays(cluster: Cluster) -> None:
+    """Raise CitadelleError when a node has containers or data and is no longer described.
+
+    Compose would remove them, whatever leans on them; and etcd still counts a member that is gone.
+    """
+    if found := strays(cluster):
+        raise CitadelleError(
+            f"{', '.join(found)} : conteneurs ou données présents, et plus de ligne dans "
+            "machines.yml. Remettez-la et démarrez ; pour retirer le nœud d'un cluster en marche : "
+            f"« invoke node.remove {found[0]} »."
+        )
+
+
+def strays(cluster: Cluster) -> list[str]:
+    """Return the nodes that have containers or data and are no longer described."""
+    machines = cluster.topology.machines
+    containers = engine.names("container", machines=machines, cluster=cluster.name)
+    names = map(cluster.topology.short, containers)
+    found = {name.partition("-")[0] for name in names} | with_data(cluster)
+    return sorted(n for n in found - {*cluster.topology.nodes} if NODE.fullmatch(n))
+
+
+def with_data(cluster: Cluster) -> set[str]:
+    """Return the nodes that have a volume for data."""
+    start = f"{cluster.name}_data-"
+    names = engine.names("volume", machines=cluster.topology.machines, cluster=cluster.name)
+    return {name.removeprefix(start) for name in names if name.startswith(start)}
+
+
+def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
+    """Raise CitadelleError when members of etcd would start beside others that know them not.
+
+    One by one, `nodes.add` has a quorum that serves take them in, unless there is a ``reason``.
+    """
+    known = with_data(cluster)
+    if known & {*cluster.etcd} and (new := [node for node in cluster.etcd if node not in known]):
+        raise CitadelleError(
+            f"{', '.join(new)} : un membre d'etcd n'entre que dans un cluster en marche et sain, "
+            "sans autre changement. Relancez dans une minute si une machine vient de mourir, ou "
+            f"retirez sa ligne de machines.yml, « invoke up », puis remettez-la.{reason}"
+        )
+
+
+def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:
+    """Refuse a single machine that is not this one: it would protect from nothing."""
+    for machine in cluster.topology.machines:
+        if machine.ssh and not cluster.topology.several:
+            yield refusal(
+                machine.line,
+                f"{machine.name} : seul, il se conduit sur place (retirez « ssh ») ; par SSH, il "
+                "en faut plusieurs",
+            )
+
+
+def _moved(cluster: Cluster) -> Iterator[str]:
+    """Refuse a node whose data lie on another machine that answers: there would be two of it."""
+    start = f"{cluster.name}_data-"
+    for volume in owned(cluster, "volume") if cluster.topology.several else ():
+        node, there = volume.removeprefix(start), engine.where(volume)
+        if node in cluster.topology.nodes and there != cluster.topology.machine(node):
+            yield refusal(
+                cluster.topology.places.node(node).line,
+                f"{node} a ses données sur {there.name} : remettez-l'y ; si {there.name} ne sert "
+                "plus, arrêtez-la et retirez-la du fichier",
+            )
+
+
+def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:
+    """Refuse volumes and containers of this name that another authority made, on a machine."""
+    ours = pki.fingerprint(cluster.home)
+    for kind, french in (("volume", "volume"), ("container", "conteneur"), ("network", "réseau")):
+        foreign = set(engine.names(kind, machines=[machine], cluster=cluster.name))
+        foreign -= set(engine.names(kind, machines=[machine], cluster=cluster.name, ca=ours))
+        if foreign:
+            authority = _authority(kind, min(foreign))
+            more = f" (et {quantity(len(foreign) - 1, 'autre')})" if len(foreign) > 1 else ""
+            yield (
+                f"Le {french} {min(foreign)}{more} appartient à un "
+                f"cluster « {cluster.name} » d'une autre autorité ({authority}, ici {ours}) : "
+                "remettez son build/pki, changez CLUSTER_NAME, ou « invoke destroy --ca "
+                f"{authority} »."
+            )
+
+
+def _frozen(cluster: Cluster) -> Iterator[str]:
+    """Refuse another value of what the data bear, as the last `up` remembers it."""
+    before = compose.read_env(cluster.home.compose_env)
+    if before.get("CLUSTER_NAME") != cluster.name or not owned(cluster, "volume"):
+        return
+    for name, consequence in credentials.KEPT.items():
+        digest = credentials.digest(cluster.settings, name)
+        if before.get(name, digest) != digest:
+            yield (
+                f"{name} a changé (un .env refait ?) : {consequence}. Remettez l'ancien .env, ou "
+                "repartez de rien (« invoke destroy »). « invoke rotate --passwords » était en "
+                "cours ? Relancez-le."
+            )
+    # Another workstation does not know: the data are looked at (apply/volumes.py).
+    known = before.get(MAJOR, cluster.settings.pg_major)
+    if known != cluster.settings.pg_major:
+        yield (
+            f"{MAJOR} = {cluster.settings.pg_major} : les données sont de PostgreSQL {known}. "
+            f"Remettez {known} dans .env ; « invoke upgrade » change de version."
+        )
+    for name in FROZEN:
+        wanted = getattr(cluster.settings, name.lower())
+        if before.get(name, wanted) != wanted:
+            yield (
+                f"{name} = {wanted} : les données ont été créées avec « {before[name]} », qui ne "
+                "change plus. Remettez-le dans .env, ou repartez de rien (« invoke destroy »)."
+            )
+
+
+def _authority(kind: str, name: str) -> str:
+    found = engine.inspect(kind, name)[0]
+    labels = found.get("Labels") or found.get("Config", {}).get("Labels") or {}
+    return str(labels.get("fr.citadelle.ca", "inconnue"))
+
+
+def _busy_ports(cluster: Cluster) -> Iterator[str]:
+    """Name every published port that something else already holds."""
+    ours = set(_published(engine.names("container", ca=pki.fingerprint(cluster.home))))
+    bind = cluster.settings.bind_address
+    for endpoint in cluster.topology.endpoints:
+        if (bind, endpoint.port) in ours:
+            continue
+        reason = _unusable(bind, endpoint.port)
+        if reason == errno.EADDRNOTAVAIL:
+            yield f"BIND_ADDRESS = {bind} n'est pas une adresse de cette machine (« ip address »)."
+            return
+        if reason == errno.EADDRINUSE:
+            yield (
+                f"Le port {bind}:{endpoint.port} ({endpoint.service}, {endpoint.node}) est "
+                f"déjà pris{_holder(endpoint.port)} : libérez-le ou changez-le dans .env."
+            )
+
+
+def _published(containers: list[str]) -> Iterator[tuple[str, int]]:
+    for found in engine.inspect("container", *containers):
+        for bindings in (found["HostConfig"]["PortBindings"] or {}).values():
+            for binding in bindings if found["State"]["Running"] else []:
+                yield binding["HostIp"], int(binding["HostPort"])
+
+
+def _unusable(host: str, port: int) -> int | None:
+    """Return why a port cannot be bound (errno), None when it can.
+
+    That this account may not (below 1024) says nothing: the engine binds it, not the operator.
+    """
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except OSError as error:
+            return error.errno
+    return None
+
+
+def _holder(port: int) -> str:
+    """Return who listens on a port, as far as the operator's account may know."""
+    for name in engine.docker("ps", f"--filter=publish={port}", "--format={{.Names}}").split():
+        return f" par le conteneur {name}"
+    if shutil.which("ss"):
+        line = ("ss", "--no-header", "--listening", "--tcp", "--processes", f"sport = :{port}")
+        # Only a help to the reader: an ss that fails names nobody.
+        said = subprocess.run(line, capture_output=True, text=True, check=False).stdout
+        if found := LISTENER.search(said):
+            return f" par {found[1]} (processus {found[2]})"
+    return ""
+
+
+def _busy_subnet(topology: Topology, machine: Machine) -> Iterator[str]:
+    """Name a Docker network of another cluster or project that overlaps SUBNET."""
+    own = topology.settings.cluster_name
+    networks = engine.docker("network", "ls", "-q", on=machine).split()
+    for found in engine.inspect("network", *(Located(name, machine) for name in networks)):
+        if (found.get("Labels") or {}).get("fr.citadelle.cluster") == own:
+            continue
+        for config in found["IPAM"]["Config"] or []:
+            text = config.get("Subnet", "")
+            if re.fullmatch(r"[\d./]+", text) and IPv4Network(text).overlaps(
+                topology.settings.subnet
+            ):
+                yield (
+                    f"SUBNET = {topology.settings.subnet} recouvre le réseau Docker "
+                    f"{found['Name']} ({text}) : choisissez-en un autre dans .env."
+                )
+
+
+def _resources(home: Home) -> Iterator[str]:
+    if not engine.names("container", ca=pki.fingerprint(home)):  # else it has what it needs
+        yield from survey.room(survey.look(HERE), ())

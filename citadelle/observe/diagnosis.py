@@ -1,0 +1,95 @@
+"""The causes behind a cluster's symptoms, each with its command, in French."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from citadelle.clients.dcs import QUARANTINE, Keys
+from citadelle.clients.etcd import Member
+from citadelle.model.topology import Topology
+
+# In /sync while `up` looks for the most advanced node: Patroni promotes none by itself.
+NOBODY = "(personne)"
+PAUSED = "personne n'est promu, Patroni est en pause : « invoke patronictl --arguments resume »"
+ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve le primaire"
+
+
+def causes(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield what needs a person."""
+    if why := nobody_promoted(topology, keys):
+        yield why
+    yield from quarantined(topology, keys)
+    for node in topology.pg:
+        health = keys.json(f"health/{node}")
+        if why := health.get("stalled", ""):
+            yield f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
+        if why := health.get("repair_blocked", ""):
+            yield (
+                f"{node} ne se répare pas seul : {why}. La cause levée, il reprend ; sinon "
+                f"« invoke node.rebuild {node} »"
+            )
+        if keys.damaged(node):
+            first = "« invoke switchover » et " if keys.texts.get("leader") == node else ""
+            yield (
+                f"{node} a des pages abîmées (sommes de contrôle fausses : "
+                f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
+                f"« invoke node.rebuild {node} » (docs/reparation.md)"
+            )
+
+
+def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield what is not over."""
+    suspended = keys.json("config").get("synchronous_mode_strict") is False
+    if suspended and topology.settings.synchronous_strict == "oui":
+        yield "SYNCHRONOUS_STRICT n'est pas en vigueur : « invoke up », dès qu'un réplica suit"
+    for node in topology.pg:
+        health = keys.json(f"health/{node}")
+        if health.get("repair") and not health.get("repair_blocked"):
+            yield f"{node} se répare seul : {health['repair']}"
+
+
+def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield the nodes that a forced promotion left out."""
+    for node in topology.pg:
+        if QUARANTINE + node in keys.texts:
+            yield (
+                f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
+                f"écritures que le primaire n'a pas (docs/reparation.md). « invoke node.rebuild "
+                f"{node} » les efface et le remet en service"
+            )
+
+
+def nobody_promoted(topology: Topology, keys: Keys) -> str:
+    """Return why Patroni will promote nobody; empty when there is a primary, or will be one."""
+    if "leader" in keys.texts or not keys.complete:
+        return ""
+    if keys.json("config").get("pause"):
+        return PAUSED
+    if keys.complete == [NOBODY]:
+        return ETCD_LOST
+    allowed = (node for node in topology.pg if node in keys.complete and topology.priority(node))
+    if any(keys.json(f"members/{node}").get("state") == "running" for node in allowed):
+        return ""
+    names = " ou ".join(keys.complete)
+    return (
+        f"personne n'est promu : seul {names} a toutes les écritures acquittées, et ne tourne pas. "
+        "Relancez-le (« invoke up ») ; s'il est perdu, « invoke failover --plan » dit ce que "
+        "coûterait la promotion d'un autre"
+    )
+
+
+def better_etcd_leader(topology: Topology, primary: str, members: Sequence[Member]) -> str | None:
+    """Return the etcd member that should lead instead of today's leader.
+
+    None when today's fits, or when no healthy member fits better.
+    """
+    leader = next((m.name for m in members if m.leader), None)
+    voters = [m for m in members if m.healthy and not m.learner]
+    fitting = [m.name for m in voters if _fits(topology, m.name, primary)]
+    if leader is None or leader in fitting or not fitting:
+        return None
+    return fitting[0]
+
+
+def _fits(topology: Topology, member: str, primary: str) -> bool:
+    return not topology.is_remote(member) and not topology.share_rack(member, primary)

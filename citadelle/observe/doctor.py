@@ -1,0 +1,264 @@
+"""What an experienced DBA would do next with this cluster, most urgent first, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import IntEnum
+
+from rich.markup import escape
+
+from citadelle.base.numbers import count, duration, quantity
+from citadelle.base.progress import console, printable
+from citadelle.observe.status import Status
+from citadelle.observe.vitals import Vitals
+
+GIB = 1024**3
+HOUR = 3600
+DAY = 24 * HOUR
+# VACUUM gives up everything else at 1.6 billion, PostgreSQL refuses writes at 2.1 (manual, 24.1.5);
+# autovacuum has every table frozen again from 200 million on: beyond 500, something holds it back.
+OLD_IDENTIFIERS, EXPIRING_IDENTIFIERS = 500_000_000, 1_200_000_000
+# A quarter of what a slot may keep unless .env says otherwise (config/patroni/patroni.yml.j2).
+RETAINED_BYTES = GIB // 2
+LONG_TRANSACTION_SECONDS = HOUR // 4
+HELD_IDENTIFIERS = 1_000_000
+CROWDED = 0.8
+# Autovacuum takes a table at 20 % of dead rows: at twice as many, it does not keep up.
+BLOATED, BLOATED_ROWS = 0.4, 50_000
+UNANALYZED_ROWS = 10_000
+USED_SEQUENCE = 0.7
+SPILLED_BYTES_PER_DAY = 20 * GIB
+# Blocks of 8 kB: below 80 GB read, a server has only just started.
+READ_BLOCKS, CACHED = 10_000_000, 0.9
+WAITING_SECONDS = 1
+
+
+class Urgency(IntEnum):
+    """When to act."""
+
+    NOW = 0
+    SOON = 1
+    LATER = 2
+
+
+HEADINGS = {
+    Urgency.NOW: "[red]Tout de suite[/]",
+    Urgency.SOON: "[yellow]Bientôt[/]",
+    Urgency.LATER: "À l'occasion",
+}
+
+
+@dataclass(frozen=True)
+class Advice:
+    """What was seen, what it leads to, and what to do (all French)."""
+
+    urgency: Urgency
+    seen: str
+    reason: str = ""
+    remedy: str = ""
+
+
+def advise(status: Status, vitals: Vitals) -> list[Advice]:
+    """Return every piece of advice, most urgent first."""
+    found = [Advice(Urgency.NOW, problem) for problem in status.problems()]
+    found += [Advice(Urgency.SOON, warning) for warning in status.warnings()]
+    found += [advice for rule in RULES for advice in rule(vitals)]
+    return sorted(found, key=lambda advice: advice.urgency)
+
+
+def show(found: list[Advice]) -> None:
+    """Print it, a heading for each urgency; names of others drive no terminal."""
+    for urgency, heading in HEADINGS.items():
+        if chosen := [advice for advice in found if advice.urgency == urgency]:
+            console.print(f"\n{heading}")
+        for advice in chosen:
+            lines = [f"  • {advice.seen}"]
+            lines += [f"    {advice.reason}"] if advice.reason else []
+            lines += [f"    → {advice.remedy}"] if advice.remedy else []
+            # A command is copied whole: the terminal wraps it, not we.
+            console.print(escape("\n".join(map(printable, lines))), soft_wrap=True)
+    looked = f"{quantity(len(RULES), 'règle')} et l'état du cluster regardés"
+    console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
+
+
+def _identifiers(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["identifiers"]:
+        if row["age"] > OLD_IDENTIFIERS:
+            yield Advice(
+                Urgency.NOW if row["age"] > EXPIRING_IDENTIFIERS else Urgency.SOON,
+                f"Base {row['name']} : {count(row['age'] / 1e6)} millions de transactions sans gel",
+                "À 2 milliards, PostgreSQL refuse toute écriture. Une vieille transaction ou un "
+                "slot retient sans doute l'autovacuum.",
+                "traitez d'abord les transactions et les slots nommés ici, puis VACUUM (FREEZE)",
+            )
+
+
+def _feedback(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["feedback"]:
+        if row["age"] > HELD_IDENTIFIERS:
+            yield Advice(
+                Urgency.SOON,
+                f"{row['name']} retient VACUUM depuis {count(row['age'])} transactions",
+                "Un rapport y dure, ou il est arrêté : aucune ligne morte n'est rendue "
+                "(hot_standby_feedback).",
+                "cherchez-y la plus vieille transaction (pg_stat_activity), ou relancez-le",
+            )
+
+
+def _slots(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["slots"]:
+        if row["status"] == "lost":
+            yield Advice(
+                Urgency.SOON,
+                f"Slot {row['name']} : il a perdu le journal qu'il devait garder",
+                "Qui s'en sert ne peut plus reprendre : un réplica se répare seul, un abonnement "
+                "se refait.",
+                "par « invoke psql --path superuser » : "
+                f"SELECT pg_drop_replication_slot('{row['name']}')",
+            )
+        elif (row["bytes"] or 0) > RETAINED_BYTES and not row["active"]:
+            yield Advice(
+                Urgency.SOON,
+                f"Slot {row['name']} : personne ne le lit, il retient {row['bytes'] // 2**20} Mio",
+                "Le journal s'accumule sur le disque du primaire, jusqu'à max_slot_wal_keep_size.",
+                "relancez qui le lit, ou supprimez-le (pg_drop_replication_slot)",
+            )
+
+
+def _arrivals(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["arrivals"]:
+        if not row["follows"]:
+            yield Advice(
+                Urgency.NOW,
+                f"Base {row['name']} : elle ne suit plus le serveur dont elle vient",
+                "Il garde son journal pour elle, jusqu'à remplir son disque.",
+                f"« invoke db.import {row['name']} » dit ce qui l'arrête",
+            )
+
+
+def _transactions(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["transactions"]:
+        if row["seconds"] > LONG_TRANSACTION_SECONDS:
+            yield Advice(
+                Urgency.SOON,
+                f"Transaction ouverte depuis {duration(row['seconds'])} : {row['name']}, processus "
+                f"{row['pid']}, {row['state']}",
+                "Tant qu'elle dure, aucune ligne morte n'est rendue dans aucune table.",
+                "si elle est oubliée, par « invoke psql --path superuser » : "
+                f"SELECT pg_terminate_backend({row['pid']})",
+            )
+
+
+def _connections(vitals: Vitals) -> Iterator[Advice]:
+    (row,) = vitals["connections"]
+    if row["used"] > CROWDED * row["most"]:
+        yield Advice(
+            Urgency.SOON,
+            f"{row['used']} connexions à PostgreSQL sur {row['most']}",
+            "Les suivantes seront refusées.",
+            "faites passer les applications par PgBouncer, ou augmentez PG_MAX_CONNECTIONS",
+        )
+
+
+def _pools(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["pools"]:
+        if int(row["maxwait"]) >= WAITING_SECONDS:
+            yield Advice(
+                Urgency.SOON,
+                f"{row['name']} : {quantity(int(row['cl_waiting']), 'client')} en attente, depuis "
+                f"{row['maxwait']} s",
+                "Toutes les connexions du pool servent : requêtes lentes, ou pool trop petit.",
+                "cherchez les requêtes lentes (pg_stat_activity), puis PGBOUNCER_POOL_SIZE",
+            )
+
+
+def _spills(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["spills"]:
+        if row["bytes"] * DAY > SPILLED_BYTES_PER_DAY * max(row["seconds"], DAY):
+            yield Advice(
+                Urgency.LATER,
+                f"Base {row['name']} : {row['bytes'] // GIB} Gio de tris écrits sur disque en "
+                f"{duration(row['seconds'])}",
+                "Des tris et des jointures ne tiennent pas dans work_mem.",
+                "donnez-en plus au rôle qui les fait : ALTER ROLE … SET work_mem = '64MB'",
+            )
+
+
+def _reads(vitals: Vitals) -> Iterator[Advice]:
+    (row,) = vitals["reads"]
+    share = row["cached"] / max(row["cached"] + row["read"], 1)
+    if row["read"] > READ_BLOCKS and share < CACHED:
+        yield Advice(
+            Urgency.LATER,
+            f"{100 * share:.0f} % seulement des lectures trouvent leur page en mémoire",
+            "Les données qui servent ne tiennent pas dans le cache de PostgreSQL.",
+            "augmentez PG_SHARED_BUFFERS_MB (un quart de PG_MEMORY_MB au plus) : « invoke roll »",
+        )
+
+
+def _tables(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["tables"]:
+        if row["dead"] > max(BLOATED_ROWS, BLOATED * row["live"]):
+            yield Advice(
+                Urgency.SOON,
+                f"{row['name']} : {count(row['dead'])} lignes mortes pour {count(row['live'])}",
+                "L'autovacuum ne suit pas, ou une vieille transaction le retient.",
+                f"par « invoke psql » : VACUUM (ANALYZE) {row['name']}",
+            )
+        elif row["live"] > UNANALYZED_ROWS and not row["analyzed"]:
+            yield Advice(
+                Urgency.LATER,
+                f"{row['name']} : {count(row['live'])} lignes, jamais analysées",
+                "Le planificateur choisit sans rien savoir d'elles.",
+                f"par « invoke psql » : ANALYZE {row['name']}",
+            )
+
+
+def _indexes(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["indexes"]:
+        yield Advice(
+            Urgency.SOON,
+            f"Index invalide : {row['name']}",
+            "Un CREATE INDEX CONCURRENTLY a échoué : il coûte à chaque écriture et ne sert à rien.",
+            f"par « invoke psql » : REINDEX INDEX CONCURRENTLY {row['name']}",
+        )
+
+
+def _collations(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["collations"]:
+        yield Advice(
+            Urgency.NOW,
+            f"Base {row['name']} : ses index de textes suivent l'ordre d'une autre version d'ICU",
+            "Une recherche peut manquer des lignes, une contrainte d'unicité laisser des doublons.",
+            f"par « invoke psql --path superuser », après « \\connect {row['name']} » : REINDEX "
+            f"DATABASE {row['name']}; ALTER DATABASE {row['name']} REFRESH COLLATION VERSION",
+        )
+
+
+def _sequences(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["sequences"]:
+        if row["used"] > USED_SEQUENCE:
+            yield Advice(
+                Urgency.SOON,
+                f"Séquence {row['name']} : {100 * row['used']:.0f} % des numéros sont pris",
+                "Au dernier, toute insertion échoue.",
+                "passez la colonne en bigint, avant que la table soit trop grande pour attendre",
+            )
+
+
+RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
+    _identifiers,
+    _collations,
+    _slots,
+    _feedback,
+    _arrivals,
+    _transactions,
+    _connections,
+    _pools,
+    _tables,
+    _indexes,
+    _sequences,
+    _spills,
+    _reads,
+)

@@ -1,0 +1,220 @@
+"""What the operator asks to see: tables and texts, nothing is changed."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+
+from rich.table import Table
+
+from citadelle import pki
+from citadelle.backup import backups
+from citadelle.base import progress
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import decimal, quantity
+from citadelle.clients.patroni import Member
+from citadelle.deploy import freshness, render
+from citadelle.deploy.containers import UNKNOWN
+from citadelle.model.cluster import Cluster
+from citadelle.model.places import kind_of
+from citadelle.model.topology import Topology
+from citadelle.observe import words
+from citadelle.observe.status import Status
+
+# Only at its beginning is a line PostgreSQL's own: a pooler writes what its clients are called.
+POSTGRESQL = re.compile(r'(?P<name>(\S+ +\| )?)(?P<entry>\{"timestamp":.*\})', re.DOTALL)
+
+
+def issued(found: Sequence[pki.Issued], *, detail: bool) -> Iterator[str]:
+    """Yield what was issued and why: a line for each plane, or for each certificate."""
+    if detail:
+        yield from (f"{certificate.file} ({certificate.reason})" for certificate in found)
+        return
+    for plane, group in groupby(found, lambda certificate: certificate.plane):
+        reasons = Counter(certificate.reason for certificate in group)
+        yield f"plan {plane} : {', '.join(f'{n} × {reason}' for reason, n in reasons.items())}"
+
+
+def certificates(rows: Sequence[pki.Row], *, detail: bool) -> Table:
+    """Return the certificates as a table of 80 columns, one row each; wider with ``detail``."""
+    more = ("Usages", "SHA-256") if detail else ()
+    columns = ("Plan", "Nom", "Noms portés", "Fin", "Jours", *more)
+    grid = progress.table(quantity(len(rows), "certificat"), *columns, numbers=("Jours",))
+    for row in rows:
+        cells = [row.plane, row.name, ", ".join(row.sans), f"{row.expiry:%d/%m/%Y}"]
+        cells += [str(row.days_left), *((", ".join(row.usages), row.fingerprint) if detail else ())]
+        grid.add_row(*cells)
+    return grid
+
+
+def images(sizes: Mapping[str, int]) -> Table:
+    """Return the images and their sizes; layers that they share count in each."""
+    size = "Taille (Mo)"
+    grid = progress.table("Images", "Image", size, numbers=(size,))
+    for name, number in sizes.items():
+        grid.add_row(name, f"{number / 1e6:.0f}")
+    return grid
+
+
+def psql_arguments(topology: Topology, path: str) -> list[str]:
+    """Return psql's arguments for a path, as seen from the tools container."""
+    s = topology.settings
+    ports = {"rw": s.haproxy_rw_port, "ro": s.haproxy_ro_port}
+    pooled = {f"pooled{suffix}": s.app_database + suffix for suffix in ("", "_ro", "_session")}
+    if path not in (*ports, *pooled):
+        known = ", ".join((*pooled, *ports))
+        raise CitadelleError(f"Chemin inconnu : {path} ({known} ou superuser).")
+    hosts, port = (
+        (topology.pgbouncer, s.pgbouncer_port)
+        if path in pooled
+        else (topology.haproxy, ports[path])
+    )
+    return [
+        f"--host={','.join(hosts)}",
+        f"--port={port}",
+        f"--username={s.app_user}",
+        f"--dbname={pooled.get(path, s.app_database)}",
+    ]
+
+
+def writers(node: str) -> list[str]:
+    """Return the containers in whose logs a node speaks: a PostgreSQL's own is kept beside it."""
+    return [node, f"{node}-log"] if kind_of(node) == "pg" else [node] if node else []
+
+
+# Compose begins each line so, whatever --ansi says (2.26).
+ERASE = "\x1b[2K"
+
+
+def log_line(line: str) -> str:
+    """Return a line of `compose logs` for a terminal, PostgreSQL's JSON as people read it."""
+    line = line.rstrip("\n").removeprefix(ERASE)
+    if not (found := POSTGRESQL.fullmatch(line)):
+        return progress.printable(line)
+    entry = json.loads(found["entry"])
+    names = ("timestamp", "pid", "user", "dbname", "remote_host", "application_name")
+    who = " ".join(str(entry[name]) for name in names if name in entry)
+    more = "".join(f" ({entry[name]})" for name in ("detail", "hint", "context") if name in entry)
+    said = f"{who} {entry['error_severity']}:  {entry['message']}{more}"
+    return progress.printable(found["name"] + said)
+
+
+def rendered(cluster: Cluster, node: str, file: str) -> str:
+    """Return the rendered files of one container or all, secrets as ``<NAME>``."""
+    masked = dataclasses.replace(cluster.topology, settings=cluster.settings.masked())
+    known = [reader.name for reader in cluster.topology.readers]
+    if node and node not in known:
+        raise CitadelleError(f"Conteneur inconnu : {node} (connus : {', '.join(known)}).")
+    blocks = []
+    for reader in cluster.topology.readers:
+        if node in ("", reader.name):
+            for path, text in render.files(masked, reader, pki.fingerprint(cluster.home)).items():
+                if file in ("", path):
+                    blocks.append(f"### {reader.name} : /etc/citadelle/{path}\n{text}")
+    if not blocks:
+        raise CitadelleError(f"Fichier inconnu : {file} (sans --file : tous, avec leurs noms).")
+    return "\n".join(blocks)
+
+
+def cluster(status: Status) -> Table:
+    """Return the nodes, their roles and addresses as a table of 80 columns."""
+    s = status.topology.settings
+    where = "l'adresse de chaque machine" if status.topology.several else s.bind_address
+    title = f"Cluster {s.cluster_name} (ports publiés sur {where})"
+    grid = progress.table(title, "Nœud", "Centre", "Rôle", "État", "TL", "Retard", "Adresse, ports")
+    for etcd in status.etcd:
+        role = "etcd, chef" if etcd.leader else "etcd"
+        address = _address(status.topology, etcd.name, "dcs")
+        dc = status.topology.datacenter(etcd.name)
+        silent = "inconnu" if status.containers[etcd.name] == UNKNOWN else "muet"
+        health = _state(etcd.healthy, "sain" if etcd.healthy else etcd.alarm or silent)
+        grid.add_row(etcd.name, dc, role, health, "", "", address)
+    for member in status.members:
+        _add_member(grid, status, member)
+    for node in (*status.topology.haproxy, *status.topology.pgbouncer):
+        _add_entrance(grid, status, node)
+    grid.caption, grid.caption_justify = "\n".join(_remarks(status)), "left"
+    return grid
+
+
+def _address(topology: Topology, node: str, network: str) -> str:
+    """Return where a node is: on several machines, the address of its own."""
+    return (
+        topology.machine(node).address if topology.several else f"{topology.address(node, network)}"
+    )
+
+
+def _remarks(status: Status) -> list[str]:
+    found = [_promotable(status), _succession(status)]
+    if target := status.better_etcd_leader:
+        found.append(f"Chef d'etcd mal placé, {target} conviendrait mieux : « invoke up ».")
+    if left := status.unstarted:
+        found.append(f"Docker n'a pas su relancer {', '.join(left)} : « invoke start ».")
+    if day := status.packages:
+        days = (freshness.today() - day).days
+        found.append(f"Images : corrections de Debian jusqu'au {day:%d/%m/%Y} ({days} j).")
+    if status.saved and status.saved.backups:
+        found.append(backups.summary(status.saved))
+    pages = (e for e in status.topology.endpoints if e.service == "watch")
+    found += (f"En direct : {e.page} (docs/supervision.md)." for e in pages)
+    return found
+
+
+def _promotable(status: Status) -> str:
+    """Return, in words, who could take over now without losing an acknowledged write."""
+    found = [m.name for m in status.members if status.promotable_without_loss(m)]
+    shown = ", ".join(f"{name} ({status.topology.datacenter(name)})" for name in found)
+    return f"Promouvable sans perte en ce moment : {shown or 'aucun nœud'}."
+
+
+def _succession(status: Status) -> str:
+    """Return, in words, what a primary that falls silent would cost."""
+    s = status.topology.settings
+    if any(member.alarm for member in status.etcd):
+        return "Aucune bascule tant qu'etcd n'écrit pas."
+    if status.heirs:
+        return f"Surveille le primaire, prêt à lui succéder : {', '.join(status.heirs)}."
+    why = "" if s.succession_seconds else " (SUCCESSION_SECONDS=0)"
+    return f"Personne ne surveille le primaire{why} : muet, il coûterait {s.patroni_ttl} s."
+
+
+def _state(good: bool, word: str) -> str:  # a colour
+    return word if good else f"[red]{progress.plain(word)}[/]"
+
+
+def _lag(size: int | None, seconds: float | None) -> str:
+    """Return bytes and seconds; what is unknown is a question mark, never a zero."""
+    shown = "?" if seconds is None else decimal(seconds)
+    return f"{'?' if size is None else size} o, {shown} s"
+
+
+def _add_member(grid: Table, status: Status, member: Member) -> None:
+    good = "running" if member.role == "leader" else "streaming"
+    known = member.name in status.topology.pg
+    grid.add_row(
+        progress.plain(member.name),
+        status.topology.datacenter(member.name) if known else "?",
+        progress.plain(words.role(member.role)),
+        _state(member.state == good, words.state(member.state)),
+        str(member.timeline or "?"),
+        _lag(member.lag_bytes, status.lag_seconds(member)),
+        _address(status.topology, member.name, "pg") if known else "?",
+    )
+
+
+def _add_entrance(grid: Table, status: Status, node: str) -> None:
+    points = [e for e in status.topology.endpoints if e.node == node]
+    health = status.containers[node]
+    grid.add_row(
+        node,
+        status.topology.datacenter(node),
+        "PgBouncer" if node in status.topology.pgbouncer else "répartiteur",
+        _state(health == "healthy", words.state(health)),
+        "",
+        "",
+        " ".join(str(e.port) for e in points),
+    )

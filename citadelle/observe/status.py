@@ -1,0 +1,286 @@
+"""The state of the cluster: for the operator a table, for programs a stable JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from datetime import date
+from typing import Any
+
+from citadelle import pki
+from citadelle.backup import backups, drilled, mirror, repository, vault
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import duration
+from citadelle.base.workspace import ROOT
+from citadelle.clients import connect, dcs, lag, pgbouncer
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.etcd import Member as EtcdMember
+from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
+from citadelle.clients.patroni import Member, Patroni
+from citadelle.deploy import containers, freshness
+from citadelle.model import rules_places
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
+from citadelle.observe import diagnosis, major, words
+from citadelle.pki import overlap
+
+SERVICES = ("rw", "ro", "pooled", "admin", "watch")
+# What a new replica cures.
+NO_STANDBY = "pas de réplica synchrone"
+
+
+@dataclass(frozen=True)
+class Status:
+    """What was seen at one moment."""
+
+    topology: Topology
+    ca: str
+    members: list[Member]
+    etcd: list[EtcdMember]
+    containers: dict[str, str]
+    # By replica; one whose lag is unknown is absent.
+    seconds: dict[str, float] = field(default_factory=dict)
+    # Patroni's maintenance mode.
+    paused: bool = False
+    # Containers that the engine failed to start again.
+    unstarted: list[str] = field(default_factory=list)
+    # Poolers that run and let no application in, and why (French).
+    refusals: dict[str, str] = field(default_factory=dict)
+    # Load balancers that refused connections lately, and why (French).
+    crowded: list[str] = field(default_factory=list)
+    expiry: str | None = None
+    # The images that run, by their identifiers.
+    running: set[str] = field(default_factory=set)
+    # Up to which day the images surely hold Debian's corrections.
+    packages: date | None = None
+    # Which primary each standby watches, to succeed it (docs/succession.md).
+    watched: dict[str, str] = field(default_factory=dict)
+    # Machines that do not answer, and what is said of it: nothing is known of what is there.
+    silent: dict[str, str] = field(default_factory=dict)
+    # What the last vault lacks (French).
+    unkept: str | None = None
+    # What the repository of backups holds; None without one that answers.
+    saved: repository.Repository | None = None
+    # What was begun, or should be tried: a drill, a change of version or of authority (French).
+    unfinished: list[str] = field(default_factory=list)
+    # What needs a person, each with its command (French); and the nodes with damaged pages.
+    causes: list[str] = field(default_factory=list)
+    damaged: list[str] = field(default_factory=list)
+
+    @property
+    def leader(self) -> str | None:
+        """The running primary."""
+        return next((m.name for m in self.members if m.role == "leader"), None)
+
+    @property
+    def better_etcd_leader(self) -> str | None:
+        """The etcd member that had better lead; after a failover nobody has moved it yet."""
+        return (
+            diagnosis.better_etcd_leader(self.topology, self.leader, self.etcd)
+            if self.leader
+            else None
+        )
+
+    @property
+    def heirs(self) -> list[str]:
+        """Who would succeed the primary within seconds, should it fall silent."""
+        if any(member.alarm for member in self.etcd):
+            return []
+        return [node for node, primary in self.watched.items() if primary == self.leader]
+
+    def lag_seconds(self, member: Member) -> float | None:
+        """Return how late a member's data are, in seconds; None when unknown."""
+        return 0.0 if member.role == "leader" else self.seconds.get(member.name)
+
+    def promotable_without_loss(self, member: Member) -> bool:
+        """Tell whether it could take over now with every acknowledged write.
+
+        Every commit waited for it (Patroni's role comes from ``/sync`` in etcd, also while there
+        is no primary), its PostgreSQL runs undamaged, etcd writes, and .env does not bar it.
+        """
+        ready = member.role == "sync_standby" and member.state in ("streaming", "running")
+        ready &= member.name not in self.damaged and not any(m.alarm for m in self.etcd)
+        return ready and member.name in self.topology.pg and self.topology.priority(member.name) > 0
+
+    @property
+    def new_containers(self) -> list[str]:
+        """The containers that a running node lacks: this version has them, or .env, since then."""
+        return [
+            container.name
+            for container in self.topology.containers
+            if self.containers[container.name] == "absent"
+            and self.containers[self.topology.services(container.node)[0]] != "absent"
+        ]
+
+    def problems(self, but: Collection[str] = ()) -> list[str]:
+        """Return what keeps the cluster from being healthy, in French; empty when it is.
+
+        ``but`` are containers that need not run.
+        """
+        found = [*self.causes]
+        found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
+        found += [
+            f"{container} : {words.state(word)}"
+            for container, word in self.containers.items()
+            if word not in ("healthy", containers.UNKNOWN) and container not in but
+        ]
+        found += [f"{pooler} : {reason}" for pooler, reason in self.refusals.items()]
+        found += dict.fromkeys(m.problem for m in self.etcd if not m.healthy)
+        found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
+        if sum(m.leader for m in self.etcd) != 1:
+            found.append("etcd n'a pas un chef et un seul")
+        return found + self._replication_problems()
+
+    def _replication_problems(self) -> list[str]:
+        states = {m.name: m for m in self.members}
+        found = [
+            f"{node} absent du cluster PostgreSQL"
+            for node in self.topology.pg
+            if node not in states
+        ]
+        if sum(m.role == "leader" and m.state == "running" for m in self.members) != 1:
+            found.append("pas de primaire en service")
+        found += [
+            f"{m.name} ne réplique pas ({words.state(m.state)})"
+            for m in self.members
+            if m.role != "leader" and m.state != "streaming"
+        ]
+        if self.paused:
+            found.append("Patroni est en pause, personne ne serait promu (« patronictl resume »)")
+        if not any(m.role == "sync_standby" for m in self.members):
+            found.append(NO_STANDBY)
+        return found
+
+    def warnings(self) -> list[str]:
+        """Return what will need somebody, in French: choices of places, refused clients, ends."""
+        return [
+            *rules_places.warned(self.topology),
+            *self.crowded,
+            *backups.warnings(self.topology, self.saved),
+            *self.unfinished,
+            *filter(None, [self.expiry, self.unkept]),
+        ]
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the stable interface documented in docs/exploitation.md."""
+        endpoints: dict[str, list[dict[str, Any]]] = {service: [] for service in SERVICES}
+        for e in self.topology.endpoints:
+            endpoints[e.service].append({"host": e.host, "port": e.port})
+        return {
+            "healthy": not self.problems(),
+            "leader": self.leader,
+            "members": [self._member_json(m) for m in self.members],
+            "etcd": [{"name": m.name, "healthy": m.healthy, "leader": m.leader} for m in self.etcd],
+            "better_etcd_leader": self.better_etcd_leader,
+            "unstarted": self.unstarted,
+            "endpoints": endpoints,
+            "ca": self.ca,
+            # Constant since the pods replace a dead primary; scripts may still read it.
+            "fencer": {"wanted": False, "running": False},
+            "packages_as_of": str(self.packages) if self.packages else None,
+            "succession": {
+                "seconds": self.topology.settings.succession_seconds,
+                "heirs": self.heirs,
+            },
+            "backups": repository.as_json(self.saved),
+            "problems": self.problems(),
+            "warnings": self.warnings(),
+            "silent_machines": [*self.silent],
+        }
+
+    def _member_json(self, member: Member) -> dict[str, Any]:
+        dc = self.topology.datacenter(member.name) if member.name in self.topology.pg else None
+        return {
+            **vars(member),
+            "dc": dc,
+            "lag_seconds": self.lag_seconds(member),
+            "promotable_without_loss": self.promotable_without_loss(member),
+        }
+
+
+def health(cluster: Cluster) -> Status:
+    """Look at what :meth:`Status.problems` goes by, and at nothing else: whoever waits asks often.
+
+    What does not answer is reported, not raised.
+    """
+    ca = cluster.home.pki / "server" / "ca.crt"
+    shown = ca.relative_to(ROOT) if ca.is_relative_to(ROOT) else ca
+    # First: who does not answer is not waited for again.
+    found, silent = containers.look(cluster)
+    members, paused = Patroni(cluster).view()
+    states = containers.words(cluster.topology, found, silent)
+    leader = next((m.name for m in members if m.role == "leader"), None)
+    return Status(
+        topology=cluster.topology,
+        ca=str(shown),
+        members=members,
+        etcd=Etcd(cluster).members(),
+        containers=states,
+        paused=paused,
+        unstarted=containers.unstarted(cluster.topology, found),
+        refusals=dict(
+            _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
+        ),
+        silent=silent,
+        running=containers.images(cluster.topology, found),
+    )
+
+
+def observe(cluster: Cluster) -> Status:
+    """Look at every component once."""
+    seen = health(cluster)
+    saved = repository.observe(cluster.topology, seen.leader)
+    balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
+    try:
+        keys = dcs.read(cluster)
+        causes = [*diagnosis.causes(cluster.topology, keys)]
+    except CitadelleError as error:  # silent members are among the problems already
+        blank = "authentication is not enabled" in str(error)
+        keys, causes = dcs.Keys(), [diagnosis.ETCD_LOST] if blank else []
+    return replace(
+        seen,
+        seconds=lag.seconds(cluster.topology, seen.leader),
+        crowded=list(_crowded(cluster, balancers)),
+        expiry=pki.expiry(cluster),
+        packages=freshness.as_of(cluster.home, seen.running),
+        watched=keys.below("succession/"),
+        # Under an alarm, no key is written any more: they say nothing of now.
+        causes=[] if any(member.alarm for member in seen.etcd) else causes,
+        damaged=[node for node in cluster.pg if keys.damaged(node)],
+        unkept=vault.advice(cluster.home),
+        saved=saved,
+        unfinished=[
+            *diagnosis.repairs(cluster.topology, keys),
+            *major.warnings(cluster.home),
+            *drilled.warnings(saved),
+            *mirror.warnings(cluster.topology, saved),
+            *overlap.unfinished(cluster.home),
+            *pki.ageing(cluster),
+        ],
+    )
+
+
+def _refusals(
+    cluster: Cluster, poolers: Iterable[str], leader: str | None
+) -> Iterator[tuple[str, str]]:
+    """Yield the poolers that let no application in, and why; without a primary, all wait."""
+    for pooler in poolers:
+        if not pgbouncer.listens(cluster.topology, pooler):
+            yield pooler, f"son port est fermé (« invoke restart {pooler} »)"
+        elif leader and (reason := connect.refused_by(cluster, pooler)):
+            yield pooler, f"l'application n'entre pas ({reason})"
+
+
+def _crowded(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:
+    """Yield which load balancers refused applications lately, and what would let them in."""
+    topology, routing = cluster.topology, Routing(cluster)
+    bounds = {
+        REFUSED_ADDRESS: f"une adresse en avait plus de {topology.direct_per_address}",
+        REFUSED_ALL: f"il y en avait plus de {topology.direct_connections}",
+    }
+    for balancer in balancers:
+        for kind, seconds in routing.refusals(balancer).items():
+            yield (
+                f"{balancer} a refusé des connexions directes il y a {duration(seconds)} : "
+                f"{bounds[kind]} (« invoke logs --node {balancer} », {kind} ; PG_MAX_CONNECTIONS)"
+            )

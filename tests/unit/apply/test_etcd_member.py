@@ -1,0 +1,63 @@
+"""A member of etcd that is let go: it leads no longer, then the quorum forgets it alone."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from citadelle.apply import etcd_member
+from citadelle.clients.etcd import Member
+from tests.unit.factory import CLUSTER
+
+NAMES = ("etcd1", "etcd2", "etcd3", "etcd4")
+
+
+class Quorum:
+    """Four members; machines.yml has three."""
+
+    def __init__(self, leader: str) -> None:
+        self.leader = leader
+        self.removed: list[object] = []
+
+    def call(self, path: str, body: dict[str, object]) -> dict[str, Any]:
+        """Answer as etcd does."""
+        if path == "/maintenance/status":
+            return {"leader": f"id-{self.leader}"}
+        if path == "/cluster/member/remove":
+            self.removed.append(body["ID"])
+        urls = {name: [etcd_member.peer_url(CLUSTER.topology, name)] for name in NAMES}
+        return {"members": [{"ID": f"id-{n}", "name": n, "peerURLs": u} for n, u in urls.items()]}
+
+    def move_leader(self, leader: str, target: str) -> None:
+        """Only the leader itself can."""
+        assert leader == self.leader
+        self.leader = target
+
+    def member(self, node: str) -> Member:
+        """Say whether it leads."""
+        return Member(node, healthy=True, leader=node == self.leader)
+
+
+def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
+    """Put one in the place of the real one."""
+    found = Quorum(leader)
+    monkeypatch.setattr(etcd_member, "root", lambda *_: found)
+    return found
+
+
+@pytest.mark.parametrize(("leader", "then"), [("etcd4", "etcd1"), ("etcd2", "etcd2")])
+def test_described_member_leads(monkeypatch: pytest.MonkeyPatch, leader: str, then: str) -> None:
+    """Else a healthy cluster would seem to have no leader."""
+    found = quorum(monkeypatch, leader)
+    etcd_member.lead_within(CLUSTER)
+
+    assert found.leader == then
+
+
+def test_one_member_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """By its address, that no other has."""
+    found = quorum(monkeypatch, "etcd1")
+    etcd_member.leave(CLUSTER, "etcd4")
+
+    assert found.removed == ["id-etcd4"]

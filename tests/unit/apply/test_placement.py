@@ -1,0 +1,69 @@
+"""Where etcd's leader should be, for every place of the primary."""
+
+from __future__ import annotations
+
+import pytest
+
+from citadelle.clients.etcd import Member
+from citadelle.observe.diagnosis import better_etcd_leader as better
+from tests.laboratory import ETCD
+from tests.unit import factory
+
+# Two of each in the preferred datacentre, one of each elsewhere, as in .env.example.
+TOPOLOGY = factory.topology(etcd3={"datacenter": "dc2"}, pg3={"datacenter": "dc2"})
+
+
+def members(leader: str, *, silent: tuple[str, ...] = ()) -> list[Member]:
+    """Return the members as seen from outside."""
+    return [Member(name, name not in silent, name == leader) for name in ETCD]
+
+
+@pytest.mark.parametrize(
+    ("primary", "leader", "expected"),
+    [
+        ("pg1", "etcd1", "etcd2"),
+        ("pg1", "etcd2", None),
+        ("pg1", "etcd3", "etcd2"),
+        ("pg2", "etcd1", None),
+        ("pg2", "etcd2", "etcd1"),
+        ("pg2", "etcd3", "etcd1"),
+        # The primary is remote: both members of the preferred datacentre fit.
+        ("pg3", "etcd1", None),
+        ("pg3", "etcd2", None),
+        ("pg3", "etcd3", "etcd1"),
+    ],
+)
+def test_place(primary: str, leader: str, expected: str | None) -> None:
+    """In the preferred datacentre, in another rack than the primary; quiet when it fits."""
+    assert better(TOPOLOGY, primary, members(leader)) == expected
+
+
+def test_silent_member_is_not_asked() -> None:
+    """The one that fits is dead: the leader stays, in the primary's rack or not."""
+    assert better(TOPOLOGY, "pg1", members("etcd1", silent=("etcd2",))) is None
+
+
+def test_remote_member_is_never_chosen() -> None:
+    """A leader far away slows every write down, for a risk that is small."""
+    sites = {
+        "datacenters": ["dc1", "dc2", "dc3"],
+        "etcd2": {"datacenter": "dc2"},
+        "etcd3": {"datacenter": "dc3"},
+    }
+    alone = factory.topology(**sites, pg3={"datacenter": "dc2"})
+
+    assert better(alone, "pg1", members("etcd1")) is None
+
+
+def test_no_leader_is_left_to_etcd() -> None:
+    """An election goes on."""
+    assert better(TOPOLOGY, "pg1", members("")) is None
+
+
+def test_rack_is_within_a_datacentre() -> None:
+    """The same name in two places is two racks."""
+    apart = factory.topology(
+        pg1={"datacenter": "dc2", "priority": 10}, pg3={"datacenter": "dc1", "priority": 90}
+    )
+
+    assert better(apart, "pg1", members("etcd1")) is None

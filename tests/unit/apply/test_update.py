@@ -1,0 +1,180 @@
+"""An update: what is told, what is done, and what is left alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from citadelle.apply import roll, update
+from citadelle.apply.update import News
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import engine
+from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
+from citadelle.deploy.packages import Newer, Package
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import Machine
+from tests.unit import factory
+
+TOPOLOGY = factory.topology()
+OLD, NEW = "abc-20261101-0800", "abc-20261201-0800"
+CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
+FIX = Newer("curl", CURL.version, "8.14.1-2+deb13u7", security=True)
+PATRONI = Package("pypi", "patroni", "4.1.4")
+# A container that runs; what the engine says of it that matters here.
+RUNNING = {"etcd1": {"Config": {"Image": f"citadelle/etcd:{OLD}"}, "Image": "sha256:old"}}
+
+
+def names(tag: str, repository: str = "citadelle") -> dict[str, str]:
+    """Return the images of a tag, by stage."""
+    return {stage: f"{repository}/{stage}:{tag}" for stage in images.STAGES}
+
+
+class Scene:
+    """An engine and a Debian: what runs, what is ready, what each image holds, what is newer."""
+
+    def __init__(self) -> None:
+        self.running = RUNNING
+        self.ready = names(OLD)
+        self.held = {OLD: [CURL], NEW: [Package("deb", "curl", FIX.available, "amd64", "curl")]}
+        self.newer: set[Newer] | None = set()
+        self.events: list[str] = []
+
+    def installed_in(self, asked: Iterable[str]) -> dict[str, list[Package]]:
+        """Return what images hold, by their tag."""
+        return {name: self.held[name.rpartition(":")[2]] for name in asked}
+
+    def ask(self, _judge: str, _held: object) -> set[Newer]:
+        """Answer for Debian, if it can be reached."""
+        if self.newer is None:
+            raise CitadelleError("Les dépôts Debian n'ont pas répondu")
+        return self.newer
+
+    def tidy(self, _cluster: Cluster) -> list[str]:
+        """Remove what is no longer used."""
+        self.events.append("ménage")
+        return []
+
+
+@pytest.fixture
+def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
+    """Return a cluster that is up to date, and which each test changes."""
+    found = Scene()
+    monkeypatch.setattr(containers, "inspected", lambda _: found.running)
+    monkeypatch.setattr(images, "ready", lambda _: found.ready)
+    monkeypatch.setattr(packages, "installed_in", found.installed_in)
+    monkeypatch.setattr(packages, "newer", found.ask)
+    monkeypatch.setattr(freshness, "confirm", lambda *_: found.events.append("à jour"))
+    monkeypatch.setattr(roll, "require", lambda *_, **_k: found.events.append("sain"))
+    monkeypatch.setattr(image_build, "renew", lambda *_: found.events.append("images"))
+    monkeypatch.setattr(roll, "run", lambda *_, **__: found.events.append("machines"))
+    monkeypatch.setattr(roll, "show", lambda _: None)
+    monkeypatch.setattr(update, "remove_old", found.tidy)
+    monkeypatch.setattr(image_build, "take_running", lambda *_: None)
+    return found
+
+
+def done(scene: Scene, cluster: Cluster) -> list[str]:
+    """Return what an update does."""
+    news = update.look(cluster, Steps())
+    if news:
+        update.run(cluster, Steps(), news, 1)
+    return scene.events
+
+
+def test_nothing_newer_changes_nothing(scene: Scene, ready: Cluster) -> None:
+    """And that is remembered, for `status` and the audit."""
+    assert not update.look(ready, Steps())
+    assert done(scene, ready) == ["à jour", "à jour"]
+
+
+def test_correction_reaches_every_machine(scene: Scene, ready: Cluster) -> None:
+    """Told first, then built, then carried."""
+    scene.newer = {FIX}
+
+    assert update.look(ready, Steps()).changes == {FIX: sorted(images.STAGES)}
+    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
+
+
+def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
+    """No mirror answers: what is told comes from the lists of the images, security unknown."""
+    scene.ready, scene.newer = names(NEW, "citadelle-airgap"), None
+    news = update.look(ready, Steps())
+
+    assert news == News({Newer("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True)
+    assert done(scene, ready) == ["sain", "machines", "ménage"]
+
+
+def test_silence_is_no_good_news(scene: Scene, ready: Cluster) -> None:
+    """No mirror, no bundle: nobody can say that the images are up to date."""
+    scene.newer = None
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        update.look(ready, Steps())
+    assert scene.events == []
+
+
+def test_interrupted_roll_goes_on(scene: Scene, ready: Cluster) -> None:
+    """The images are there already: the machines left behind get them."""
+    scene.ready = names(NEW)
+
+    assert done(scene, ready) == ["sain", "machines", "ménage"]
+
+
+def test_changed_sources_are_built(scene: Scene, ready: Cluster) -> None:
+    """`git pull` has changed docker/: there is no image for these files yet."""
+    scene.ready = {}
+
+    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
+
+
+def test_changed_lock_is_told(scene: Scene, ready: Cluster) -> None:
+    """Patroni does not come from Debian."""
+    scene.ready, scene.held = {}, {OLD: [PATRONI]}
+    (row,) = update.look(ready, Steps()).changes
+
+    assert (row.name, row.installed, row.security) == ("patroni", PATRONI.version, None)
+    assert f"\npatroni=={row.available} " in images.LOCK.read_text()
+
+
+def test_stopped_cluster_stays_so(scene: Scene, ready: Cluster) -> None:
+    """Its images are ready for the next `up`."""
+    scene.running, scene.newer = {}, {FIX}
+
+    assert done(scene, ready) == ["images"]
+
+
+def test_sick_cluster_is_not_touched(
+    scene: Scene, ready: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Before minutes are spent on images."""
+
+    def refuse(_: Cluster, **_k: bool) -> None:
+        raise CitadelleError("Cluster pas sain")
+
+    scene.newer = {FIX}
+    monkeypatch.setattr(roll, "require", refuse)
+    with pytest.raises(CitadelleError, match="pas sain"):
+        done(scene, ready)
+    assert scene.events == []
+
+
+def test_only_unused_images_of_this_cluster_go(
+    ready: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Not those in force, not one that a container still runs; the bundle's, with ours."""
+    asked: list[tuple[str, ...]] = []
+
+    def docker(*argv: str, **_: Machine) -> str:
+        asked.append(argv)
+        return "citadelle/pg:vieux\n" if argv[0] == "ps" else ""
+
+    own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
+    monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
+    monkeypatch.setattr(bundled, "before", lambda old: [f"bundle de {one}" for one in old])
+    monkeypatch.setattr(engine, "names", lambda *_, **__: own)
+    monkeypatch.setattr(engine, "docker", docker)
+    removed = update.remove_old(ready)
+
+    assert removed == ["citadelle/etcd:vieux", "bundle de citadelle/etcd:vieux"]
+    assert [argv[2:] for argv in asked if argv[:2] == ("image", "rm")] == [tuple(removed)]

@@ -1,0 +1,46 @@
+"""An operator whose files are older than the cluster is refused."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+import pytest
+
+from citadelle.apply import workstations
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import etcd_users
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers, image_build, images, shipping
+from citadelle.model.cluster import Cluster
+
+
+@pytest.mark.parametrize(
+    ("refuses", "major", "said"),
+    [(False, "17", ""), (True, "17", "ETCD_ROOT_PASSWORD"), (False, "18", "PostgreSQL 18 sert")],
+)
+def test_cluster_that_another_operator_changed(
+    ready: Cluster, monkeypatch: pytest.MonkeyPatch, refuses: bool, major: str, said: str
+) -> None:
+    """Before anything of this older .env is delivered."""
+    container = {"State": {"Status": "running"}}
+    monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
+    monkeypatch.setattr(etcd_users, "refuses_root", lambda *_: refuses)
+    monkeypatch.setattr(Patroni, "major", lambda *_: major)
+
+    with pytest.raises(CitadelleError, match=said) if said else nullcontext():
+        workstations.refuse_older(ready)
+
+
+def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another workstation has made them; those of its earlier versions are not wanted."""
+    made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
+    container = {"Config": {"Image": made}}
+    monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
+    monkeypatch.setattr(images, "known", lambda: {old})
+    monkeypatch.setattr(image_build, "owned", lambda *_: [made, old, "citadelle/tools:a"])
+    taken: list[object] = []
+    monkeypatch.setattr(shipping, "take", lambda names, *_: taken.extend(names))
+    image_build.take_running(ready, Steps())
+
+    assert taken == [made, "citadelle/tools:a"]

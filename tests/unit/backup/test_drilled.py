@@ -1,0 +1,40 @@
+"""When an operator is told to restore a backup to see."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from citadelle.backup import drilled
+from citadelle.backup.repository import Backup, Drill, Repository
+
+NOW = datetime.now(UTC)
+
+
+def saved(days: int, drill: Drill | None) -> Repository:
+    """Return a repository of that age, whose backups are recent: the old ones are forgotten."""
+    backup = Backup("F", "full", NOW, NOW, 1, 1, 1, 1, error=False)
+    return Repository((backup,), (), NOW, None, NOW - timedelta(days=days), drill)
+
+
+@pytest.mark.parametrize(
+    ("made", "last", "problems", "expected"),
+    [
+        (1, None, (), None),
+        (40, None, (), "depuis 40 jours"),
+        (40, 1, (), None),
+        (400, 40, (), "depuis 40 jours"),
+        (40, 1, ("page abîmée",), "a échoué (page abîmée)"),
+    ],
+)
+def test_old_or_failed_drill_is_a_warning(
+    made: int, last: int | None, problems: tuple[str, ...], expected: str | None
+) -> None:
+    """A month is left after the first backup, and after each drill."""
+    drill = None if last is None else Drill(NOW - timedelta(days=last), problems)
+
+    found = list(drilled.warnings(saved(made, drill)))
+
+    assert len(found) == (expected is not None)
+    assert (expected or "") in "".join(found)

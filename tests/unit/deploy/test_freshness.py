@@ -1,0 +1,72 @@
+"""Up to which day the images in use surely hold what Debian has corrected."""
+
+from __future__ import annotations
+
+import json
+from datetime import date
+from pathlib import Path
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.deploy import freshness
+
+# As `docker image history` tells it: labels put today on layers that the builder had kept.
+LAYERS = """\
+2026-12-17T08:00:00Z /bin/sh -c #(nop)  LABEL fr.citadelle.cluster=citadelle
+2026-11-20T08:00:00Z |1 UID_ETCD=901 /bin/sh -c apt-get update && apt-get install -y curl
+2026-11-03T08:00:00Z |1 EDITION= /bin/sh -c apt-get update && apt-get dist-upgrade -y
+2026-01-01T08:00:00Z /bin/sh -c #(nop) ADD file:base
+"""
+RECENT = "2026-12-01T08:00:00+00:00 RUN /bin/sh -c apt-get update # buildkit\n"
+
+
+@pytest.fixture
+def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
+    """Return an empty home, and have two images known to the engine."""
+    layers = {"ancienne": LAYERS, "récente": RECENT}
+
+    def docker(*argv: str) -> str:
+        if argv[-1] not in layers:
+            raise CitadelleError("No such image")
+        return layers[argv[-1]]
+
+    monkeypatch.setattr(engine, "docker", docker)
+    freshness._made.cache_clear()
+    (tmp_path / "build").mkdir()
+    return Home(tmp_path)
+
+
+def test_oldest_packages_count(home: Home) -> None:
+    """Neither the date of an image nor that of its last layer: a hole is in the oldest one."""
+    assert freshness.as_of(home, {"ancienne", "récente"}) == date(2026, 11, 3)
+
+
+@pytest.mark.parametrize("images", [set(), {"récente", "effacée"}])
+def test_unknown_is_no_date(home: Home, images: set[str]) -> None:
+    """No container, or an image that is gone."""
+    assert freshness.as_of(home, images) is None
+
+
+def test_check_that_found_nothing_counts(home: Home) -> None:
+    """Debian had nothing newer that day, for these very images."""
+    home.debian.write_text(json.dumps({"date": "2026-12-10", "images": ["ancienne"]}))
+
+    assert freshness.as_of(home, {"ancienne"}) == date(2026, 12, 10)
+    assert freshness.as_of(home, {"ancienne", "récente"}) == date(2026, 11, 3)
+
+
+def test_earlier_check_makes_nothing_older(home: Home) -> None:
+    """Images can have been made since."""
+    home.debian.write_text(json.dumps({"date": "2026-11-10", "images": ["récente"]}))
+
+    assert freshness.as_of(home, {"récente"}) == date(2026, 12, 1)
+
+
+def test_confirmation_is_read_again(home: Home) -> None:
+    """What `confirm` writes is what `as_of` reads."""
+    freshness.confirm(home, ["ancienne"])
+
+    assert freshness.as_of(home, {"ancienne"}) == freshness.today()

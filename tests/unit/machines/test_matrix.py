@@ -1,0 +1,57 @@
+"""The same ports for a network team, and for the firewalls of two families."""
+
+from __future__ import annotations
+
+from citadelle.machines import matrix
+from citadelle.model.firewall import Entrance
+from citadelle.model.located import Machine
+
+SRV1, SRV2, SRV3 = (Machine(f"srv{n}", address=f"192.0.2.1{n}") for n in (1, 2, 3))
+FOUND = [
+    Entrance(SRV1, 2379, "etcd1", (SRV2, SRV3), "mTLS"),
+    Entrance(SRV1, 2380, "etcd1", (SRV2,), "mTLS"),
+    Entrance(SRV1, 6432, "pgbouncer1", (), "TLS"),
+]
+NFTABLES = """\
+# srv1
+table inet citadelle_flux {}
+delete table inet citadelle_flux
+table inet citadelle_flux {
+  chain entree {
+    type filter hook prerouting priority -300; policy accept;
+    ip daddr 192.0.2.11 tcp dport 2379 ip saddr { 192.0.2.12, 192.0.2.13 } accept
+    ip daddr 192.0.2.11 tcp dport 2380 ip saddr { 192.0.2.12 } accept
+    ip daddr 192.0.2.11 tcp dport { 2379, 2380 } drop
+  }
+}
+"""
+ADD = "firewall-cmd --permanent --direct --add-rule ipv4 raw PREROUTING"
+FIREWALLD = f"""\
+# srv1
+{ADD} 0 -s 192.0.2.12 -d 192.0.2.11 -p tcp --dport 2379 -j ACCEPT
+{ADD} 0 -s 192.0.2.13 -d 192.0.2.11 -p tcp --dport 2379 -j ACCEPT
+{ADD} 1 -d 192.0.2.11 -p tcp --dport 2379 -j DROP
+{ADD} 0 -s 192.0.2.12 -d 192.0.2.11 -p tcp --dport 2380 -j ACCEPT
+{ADD} 1 -d 192.0.2.11 -p tcp --dport 2380 -j DROP
+firewall-cmd --reload
+"""
+
+
+def test_sheet() -> None:
+    """One row for each rule that a firewall needs."""
+    assert matrix.sheet(FOUND).splitlines()[1:] == [
+        "srv1;192.0.2.11;2379;srv2 (192.0.2.12);etcd1;mTLS",
+        "srv1;192.0.2.11;2379;srv3 (192.0.2.13);etcd1;mTLS",
+        "srv1;192.0.2.11;2380;srv2 (192.0.2.12);etcd1;mTLS",
+        "srv1;192.0.2.11;6432;applications;pgbouncer1;TLS",
+    ]
+
+
+def test_nftables() -> None:
+    """Closed but to the others; what applications use stays open."""
+    assert matrix.nftables(FOUND) == NFTABLES
+
+
+def test_firewalld() -> None:
+    """The same."""
+    assert matrix.firewalld(FOUND) == FIREWALLD

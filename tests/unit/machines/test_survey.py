@@ -1,0 +1,94 @@
+"""What a machine says of itself, and what is made of it."""
+
+from __future__ import annotations
+
+import dataclasses
+import shutil
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle.clients import engine, ssh
+from citadelle.machines import survey
+from citadelle.machines.survey import Survey
+from citadelle.model.located import HERE, Machine
+
+INFO = {"ServerVersion": "20.10.24+dfsg1", "MemoryLimit": True, "PidsLimit": True}
+FACTS = {
+    "memory": ["4000000"],
+    "disk": ["9000000"],
+    "forwards": ["1"],
+    "address": ["127.0.0.1", "192.0.2.11"],
+    "engine": ["/usr/sbin/dockerd"],
+    "port": ["0016"],
+}
+SOUND = Survey(Machine("srv1", address="192.0.2.11"), FACTS, 0.0, INFO)
+
+
+def facts(**changes: list[str]) -> Survey:
+    """Return a sound machine but for some facts; an empty list takes one away."""
+    return dataclasses.replace(SOUND, facts={k: v for k, v in (FACTS | changes).items() if v})
+
+
+def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At this machine, by what every distribution has."""
+    monkeypatch.setattr(engine, "docker", lambda *_, **__: '{"ServerVersion": "29.0"}')
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        seen = survey.look(HERE)
+        assert server.getsockname()[1] in seen.ports
+
+    assert seen.number("memory") > 0
+    assert seen.number("disk") * 1024 > shutil.disk_usage("/var/lib").free / 2
+    assert "127.0.0.1" in seen.facts["address"]
+    assert abs(seen.ahead) < survey.CLOCK_SECONDS
+
+
+@pytest.mark.parametrize(("theirs", "ahead"), [(1000.9, 0.0), (999.0, -1.0), (1003.0, 2.0)])
+def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> None:
+    """What a slow answer may explain is no offset."""
+    ours = iter([1000.0, 1001.0])
+    monkeypatch.setattr(survey, "time", SimpleNamespace(time=lambda: next(ours)))
+    monkeypatch.setattr(ssh, "run", lambda *_: f"{theirs}\n")
+
+    assert survey._ahead(HERE) == pytest.approx(ahead)
+
+
+def test_sound() -> None:
+    """Nothing to say."""
+    assert [*survey.problems(SOUND), *survey.room(SOUND, {5432})] == []
+
+
+@pytest.mark.parametrize(
+    ("seen", "said"),
+    [
+        (dataclasses.replace(SOUND, ahead=-2.04), "horloge : 2,0 s de retard"),
+        (dataclasses.replace(SOUND, engine=INFO | {"ServerVersion": "19.03.1"}), "Docker 19.03.1 "),
+        (dataclasses.replace(SOUND, engine=INFO | {"MemoryLimit": False}), "n'est pas bornée"),
+        (facts(forwards=["0"]), "net.ipv4.ip_forward = 0"),
+        (facts(address=["127.0.0.1"]), "192.0.2.11 n'est pas une de ses adresses"),
+        (dataclasses.replace(SOUND, engine={}), "Docker ne répond pas"),
+        (dataclasses.replace(facts(engine=[]), engine={}), "pas de Docker"),
+        (dataclasses.replace(facts(closed=["dba"]), engine={}), "« dba » n'a pas accès à Docker"),
+    ],
+)
+def test_problem(seen: Survey, said: str) -> None:
+    """Each alone."""
+    (problem,) = survey.problems(seen)
+
+    assert said in problem
+
+
+@pytest.mark.parametrize(
+    ("seen", "said"),
+    [
+        (facts(memory=["1000000"]), "mémoire : 976 Mio libres, 1500 nécessaires"),
+        (facts(disk=["1000000"]), "disque de /var/lib/docker : 976 Mio libres, 4096 nécessaires"),
+        (facts(port=["0016", "1538"]), "port 5432 déjà pris"),
+    ],
+)
+def test_room(seen: Survey, said: str) -> None:
+    """For a first start."""
+    (problem,) = survey.room(seen, {5432, 2379})
+
+    assert said in problem

@@ -1,0 +1,90 @@
+"""What is advised of which figures; that the figures can be read is tested on a real cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from citadelle.observe import doctor
+from citadelle.observe.doctor import Urgency
+from citadelle.observe.vitals import Vitals
+from tests.unit.observe.test_status import seen
+
+# A server at rest.
+QUIET: Vitals = {
+    "identifiers": [{"name": "app", "age": 150_000_000}],
+    "feedback": [],
+    "collations": [],
+    "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
+    "arrivals": [{"name": "dossiers", "follows": True}],
+    "transactions": [{"pid": 7, "name": "app_owner", "state": "active", "seconds": 20}],
+    "connections": [{"used": 40, "most": 300}],
+    "pools": [{"name": "pgbouncer1/app", "maxwait": "0", "cl_waiting": "0"}],
+    "tables": [{"name": "public.t", "live": 1_000_000, "dead": 150_000, "analyzed": True}],
+    "indexes": [],
+    "sequences": [{"name": "public.t_id_seq", "used": 0.1}],
+    "spills": [{"name": "app", "bytes": 10**9, "seconds": 86400}],
+    "reads": [{"cached": 99, "read": 1}],
+}
+
+
+def advised(**rows: dict[str, Any]) -> list[doctor.Advice]:
+    """Return the advice on a quiet server of which some rows differ."""
+    changed = {name: [(QUIET[name] or [{}])[0] | row] for name, row in rows.items()}
+    return [advice for rule in doctor.RULES for advice in rule(QUIET | changed)]
+
+
+def test_quiet_server_needs_nothing() -> None:
+    """What every server has is no advice."""
+    assert advised() == []
+
+
+@pytest.mark.parametrize(
+    ("rows", "words", "urgency"),
+    [
+        ({"identifiers": {"age": 600_000_000}}, "600 millions", Urgency.SOON),
+        ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Urgency.NOW),
+        ({"feedback": {"name": "pg2", "age": 2 * 10**6}}, "pg2 retient VACUUM", Urgency.SOON),
+        ({"collations": {"name": "app"}}, "ICU", Urgency.NOW),
+        ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Urgency.SOON),
+        ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Urgency.SOON),
+        ({"arrivals": {"follows": False}}, "dossiers", Urgency.NOW),
+        ({"transactions": {"seconds": 7200}}, "2 h 00 min", Urgency.SOON),
+        ({"connections": {"used": 280}}, "280", Urgency.SOON),
+        ({"pools": {"maxwait": "3", "cl_waiting": "12"}}, "12 clients", Urgency.SOON),
+        ({"tables": {"dead": 900_000}}, "lignes mortes", Urgency.SOON),
+        ({"tables": {"analyzed": False}}, "jamais analysées", Urgency.LATER),
+        ({"indexes": {"name": "public.i"}}, "public.i", Urgency.SOON),
+        ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),
+        ({"spills": {"bytes": 10**11}}, "93 Gio", Urgency.LATER),
+        ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
+    ],
+)
+def test_advice(rows: dict[str, dict[str, Any]], words: str, urgency: Urgency) -> None:
+    """One figure beyond its bound: one piece of advice, that says it, why, and what to do."""
+    (found,) = advised(**rows)
+
+    assert words in found.seen
+    assert found.urgency == urgency
+    assert found.reason
+    assert found.remedy
+
+
+def test_most_urgent_first() -> None:
+    """What keeps the cluster from being healthy comes before what can wait."""
+    later = QUIET | {"reads": [{"cached": 10**7, "read": 10**8}]}
+    found = doctor.advise(seen(), later)
+
+    assert [advice.urgency for advice in found] == sorted(advice.urgency for advice in found)
+    assert found[0].urgency == Urgency.NOW
+
+
+def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+    """A table may be called anything."""
+    row = {"name": '"\x1b]0;x\x07[red]"', "live": 10**6, "dead": 10**6, "analyzed": True}
+    doctor.show([advice for rule in doctor.RULES for advice in rule(QUIET | {"tables": [row]})])
+
+    said = capsys.readouterr().out
+    assert "\x1b]" not in said
+    assert "[red]" in said

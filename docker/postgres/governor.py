@@ -27,9 +27,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 CGROUP = Path("/sys/fs/cgroup")
-# Of the container's memory: one process at most; what all may be promised before large sessions
-# get no more; what all may hold before one is ended. The rest is for what they fill meanwhile.
+SETTINGS = Path("/etc/citadelle/postgresql.base.conf")
+# Of the container's memory: one process at most, unless the settings grant it more; what all may be
+# promised before large sessions get no more; what all may hold before one is ended. The rest is for
+# what they fill meanwhile.
 ONE, PROMISED, ALL = 1 / 4, 0.7, 0.85
+# What a process takes for each byte that a setting grants it: a sort grows by doubling.
+OVERHEAD = 1.5
+GRANT = re.compile(
+    r"^(\w*work_mem|temp_buffers|hash_mem_multiplier) = '(\d+(?:\.\d+)?)([kMGT]?B)?'$", re.M
+)
+BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
+# The unit of a bare number, where it is not the kB.
+BARE = {"temp_buffers": 8192, "hash_mem_multiplier": 1}
 # A session below the first gets memory whatever the others do; below the second, taken by all
 # together, nobody's memory is looked at.
 SMALL, CALM = 1 / 64, 1 / 4
@@ -119,6 +129,16 @@ def greediest(sessions: Iterable[Session]) -> Session:
     return max(found, key=lambda one: (roles[one.role], one.held))
 
 
+def granted(settings: str) -> float:
+    """Return the bytes that the largest of these settings lets one operation take."""
+    sizes = {
+        name: float(number) * BYTES.get(unit, BARE.get(name, 1024))
+        for name, number, unit in GRANT.findall(settings)
+    }
+    hashed = sizes.pop("hash_mem_multiplier", 2) * sizes.get("work_mem", 0)
+    return max([hashed, *sizes.values()])
+
+
 class Shares:
     """Keeps all sessions together within the container's memory."""
 
@@ -126,6 +146,15 @@ class Shares:
         self._memory = memory
         self._short = True  # as another governor, who ended, may have left them
         self._ended: set[Path] = set()
+        self._most = int(memory.limit * ONE)
+
+    def follow(self, settings: str) -> tuple[int, int]:
+        """Take the settings as they are now; return the bounds of one process, soft and hard."""
+        limit = self._memory.limit
+        most = int(min(max(limit * ONE, granted(settings) * OVERHEAD), limit * PROMISED))
+        self._short |= most != self._most  # every session gets its bound anew
+        self._most = most
+        return most, limit
 
     def look(self) -> float:
         """Do what is needed now; return the bytes that are left to promise."""
@@ -148,11 +177,12 @@ class Shares:
 
     def _bound(self, sessions: Iterable[Session], *, short: bool) -> None:
         """Let sessions grow, or not: what they then ask for is refused by the kernel."""
-        most = int(self._memory.limit * ONE)
+        # Only the soft bound moves: nobody here may raise a hard one again.
+        most, hard = self._most, self._memory.limit
         for one in sessions if short or self._short else ():
             soft = min(one.mapped, most) if short else most
             with contextlib.suppress(ProcessLookupError):
-                resource.prlimit(int(one.process.name), resource.RLIMIT_DATA, (soft, most))
+                resource.prlimit(int(one.process.name), resource.RLIMIT_DATA, (soft, hard))
         self._short = short
 
     def _take_back(self, sessions: Iterable[Session]) -> None:
@@ -220,12 +250,12 @@ def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
 
 def main(postmaster: int, user: str, port: str) -> None:
     """Watch for as long as this PostgreSQL lives."""
-    memory = Memory()
-    one = int(memory.limit * ONE)
-    resource.prlimit(postmaster, resource.RLIMIT_DATA, (one, one))
-    shares, watcher = Shares(memory), watch_locks(user, port)
+    shares, watcher = Shares(Memory()), watch_locks(user, port)
     temporary = Path(f"/proc/{postmaster}/cwd/base/pgsql_tmp")
     while Path(f"/proc/{postmaster}").exists():
+        with contextlib.suppress(OSError):  # it has ended, or its file is being delivered
+            bounds = shares.follow(SETTINGS.read_text(encoding="utf-8", errors="replace"))
+            resource.prlimit(postmaster, resource.RLIMIT_DATA, bounds)
         free = shares.look()
         leave_room(temporary)
         seconds = min(LOOK_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))

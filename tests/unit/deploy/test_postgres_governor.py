@@ -192,3 +192,21 @@ def test_temporary_files_leave_room_for_the_wal(
     governor.leave_room(spills)
 
     assert found == ended
+
+
+@pytest.mark.parametrize(
+    ("settings", "mebibytes"),
+    [
+        ("work_mem = '64MB'\n", 1000),
+        ("maintenance_work_mem = '1GB'\nautovacuum_work_mem = '-1'\n", 1536),
+        ("work_mem = '262144'\nhash_mem_multiplier = '4.0'\n", 1536),
+        ("temp_buffers = '131072'\n", 1536),
+        ("work_mem = '1TB'\n", 2800),
+    ],
+)
+def test_session_gets_what_the_settings_grant(settings: str, mebibytes: int) -> None:
+    """A quarter at least, and never more than all sessions together."""
+    limit = 4000 * 2**20
+    soft, hard = governor.Shares(SimpleNamespace(limit=limit)).follow(settings)
+
+    assert (round(soft / 2**20), hard) == (mebibytes, limit)

@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, render
-from citadelle.model import credentials, endpoints
+from citadelle.model import credentials, endpoints, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
@@ -37,8 +37,6 @@ FILTER, FILTERS = "nftables.conf", "FILTERS"
 GENERATION = 2
 # Ports that compose has no use for: as published, and those of the house's own servers.
 ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur")
-# Beside PostgreSQL's sessions: its own processes and workers, Patroni's threads, health checks.
-PG_PROCESSES = 212
 
 
 def file(topology: Topology, digests: Mapping[str, str], machine: Machine | None = None) -> str:
@@ -94,7 +92,7 @@ def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str,
         "PG_SUFFIX": images.suffix(s),
         "GENERATION": str(GENERATION),
         "PG_MEMORY_MB": str(s.pg_memory_mb),
-        "PG_PROCESSES": str(s.pg_max_connections + PG_PROCESSES),
+        "PG_PROCESSES": str(tuning.processes(s)),
         **ports,
         **{f"SUBNET_{net.upper()}": str(topology.subnets[net]) for net in NETWORKS},
         **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},

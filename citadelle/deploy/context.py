@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import nat
+from citadelle.model import nat, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -83,6 +83,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "priority": topology.priority(container.node),
         "repository": topology.backup,
         "audited": audited(topology),
+        "chosen": tuning.local(topology.settings),
     }
 
 

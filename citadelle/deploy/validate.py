@@ -13,7 +13,7 @@ from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.confined import Confined
-from citadelle.deploy import delivery, images
+from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Container, Role, reader
 
@@ -27,10 +27,24 @@ VALIDATORS = {
     Role.GATEWAY: HAPROXY,
     Role.HAPROXY: HAPROXY,
 }
-# PostgreSQL for one user, who says nothing: it starts, and ends.
-START = """
-"$0/initdb" --pgdata=/tmp/data --no-sync > /tmp/said
-"$0/postgres" --single -D /tmp/data "$@" template1 < /dev/null > /tmp/said
+# An empty PostgreSQL with the settings on its standard input.
+EMPTY = """
+cat > /tmp/base.conf
+"$0/initdb" --pgdata=/tmp/data --auth=peer --no-sync > /tmp/said
+set -- -D /tmp/data --config-file=/tmp/base.conf --shared-preload-libraries=pg_stat_statements "$@"
+"""
+# For one user, who says nothing: it starts, and ends. Its memory is not the cluster's, which runs
+# beside it. Of a module's setting that it does not take, it only warns.
+START = f"""{EMPTY}
+"$0/postgres" --single "$@" --shared-buffers=16MB --huge-pages=off template1 \\
+    < /dev/null > /tmp/said 2> /tmp/log && ! grep -q WARNING: /tmp/log && exit
+grep -v ' LOG:  \\(checkpoint\\|database\\)' /tmp/log >&2
+exit 1
+"""
+# How many huge pages one PostgreSQL needs, and how many the machine has.
+PAGES = f"""{EMPTY}
+"$0/postgres" -C shared_memory_size_in_huge_pages "$@" 2> /tmp/log
+sed -n 's/^HugePages_Total: *//p' /proc/meminfo
 """
 IMAGES = {Role.PG: "pg", Role.GATEWAY: "haproxy", Role.HAPROXY: "haproxy"}
 
@@ -50,16 +64,41 @@ def patroni(cluster: Cluster, names: Iterable[str]) -> None:
 
 def settings(cluster: Cluster) -> None:
     """Have an empty PostgreSQL start with what .env sets: the cluster's would not, else."""
-    options = [f"-c{name}={value}" for name, value in cluster.settings.pg_settings]
-    if not options:
+    chosen = dict(cluster.settings.pg_settings)
+    if not chosen:
         return
-    image = images.name(cluster.topology, "pg")
-    place = f"--tmpfs=/tmp:mode=0700,uid={reader(Role.PG)}"
-    machine = Confined(image, user=reader(Role.PG), options=[place])
     try:
-        machine.run("bash", "-euc", START, cluster.settings.pg_bin, *options)
+        _empty(cluster, images.name(cluster.topology, "pg"), START)
     except CitadelleError as error:
         raise CitadelleError(f".env : PG_SETTINGS, refusé par PostgreSQL : {error}") from None
+    if chosen.get("huge_pages", "try").lower() in ("on", "true", "yes", "1"):
+        _huge_pages(cluster)
+
+
+def _huge_pages(cluster: Cluster) -> None:
+    """Refuse to require huge pages that a machine has not set aside: its nodes would not start."""
+    topology = cluster.topology
+    for machine in dict.fromkeys(map(topology.machine, cluster.pg)):
+        nodes = [node for node in cluster.pg if topology.machine(node) == machine]
+        image = topology.there(images.name(topology, "pg"), nodes[0])
+        each, *there = map(int, _empty(cluster, image, PAGES).split())
+        if (needed := each * len(nodes)) > sum(there):
+            raise CitadelleError(
+                f".env : PG_SETTINGS, huge_pages=on : {machine.name} a {sum(there)} grandes pages, "
+                f"il en faut {needed} (« sysctl vm.nr_hugepages={needed} », à garder dans "
+                "/etc/sysctl.d) ; ou huge_pages=try."
+            )
+
+
+def _empty(cluster: Cluster, image: str, script: str) -> str:
+    """Run a script beside an empty PostgreSQL that has the settings of the cluster's."""
+    s, uid = cluster.settings, reader(Role.PG)
+    [node] = _of(cluster, cluster.pg[:1], Role.PG)
+    text = render.files(cluster.topology, node, "")["postgresql.base.conf"]
+    shared = s.pg_shared | {"max_connections": s.pg_max_connections}
+    options = [f"-c{name}={value}" for name, value in shared.items()]
+    machine = Confined(image, user=uid, options=[f"--tmpfs=/tmp:mode=0700,uid={uid}"])
+    return machine.run("bash", "-euc", script, s.pg_bin, *options, stdin=text.encode())
 
 
 def _of(cluster: Cluster, names: Iterable[str], *roles: Role) -> list[Container]:

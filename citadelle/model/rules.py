@@ -9,6 +9,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from citadelle.model import tuning
 from citadelle.model.settings import KINDS, Settings
 from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
 
@@ -132,14 +133,23 @@ def _databases_share_connections(s: Settings) -> Iterator[str]:
         )
 
 
+def memory_needed(s: Settings) -> int:
+    """Return the least PG_MEMORY_MB that the other variables leave possible."""
+    return s.pg_shared_buffers_mb + SESSION_MB * s.pg_max_connections + BESIDE_MB + _added_mb(s)
+
+
+def _added_mb(s: Settings) -> int:
+    return SESSION_MB * tuning.more_workers(s) + tuning.more_shared_mb(s)
+
+
 def _memory_holds_all_sessions(s: Settings) -> Iterator[str]:
     """Ordinary sessions alone never come near the bound at which the greediest is ended."""
-    needed = s.pg_shared_buffers_mb + SESSION_MB * s.pg_max_connections + BESIDE_MB
-    if needed > s.pg_memory_mb:
+    if (needed := memory_needed(s)) > s.pg_memory_mb:
+        added = f", plus {_added_mb(s)} Mio pour PG_SETTINGS (verrous, processus, caches)"
         yield (
             f"PG_MEMORY_MB = {s.pg_memory_mb} ne suffit pas à PG_MAX_CONNECTIONS = "
-            f"{s.pg_max_connections} et PG_SHARED_BUFFERS_MB = {s.pg_shared_buffers_mb} : il en "
-            f"faut {needed}"
+            f"{s.pg_max_connections} et PG_SHARED_BUFFERS_MB = {s.pg_shared_buffers_mb}"
+            f"{added if _added_mb(s) else ''} : il en faut {needed}"
         )
 
 

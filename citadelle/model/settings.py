@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 
 from citadelle.model import network_variables as net
+from citadelle.model import tuning
 from citadelle.model import variables as v
 from citadelle.model.planning import Appointment
 from citadelle.model.quantities import DAYS, MB, MINUTES, SECONDS
@@ -204,8 +205,13 @@ class Settings:
 
     @property
     def pg_shm_mb(self) -> int:
-        """What parallel queries may share, all together: 256 MiB with the default memory."""
-        return max(256, self.pg_memory_mb // 12)
+        """What parallel queries may share, all together."""
+        return tuning.shm_mb(self)
+
+    @property
+    def pg_shared(self) -> dict[str, int | str]:
+        """PostgreSQL's settings that Patroni only takes from its shared configuration."""
+        return tuning.shared(self)
 
     @property
     def tunnel_connections(self) -> int:

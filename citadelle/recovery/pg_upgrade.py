@@ -10,6 +10,7 @@ from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
+from citadelle.model import tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located
 from citadelle.recovery.copies import PRIVATE
@@ -17,6 +18,8 @@ from citadelle.recovery.relaunch import LEFT
 
 # It links the files of tables, whatever their size, and writes the catalogues anew.
 SECONDS = 3600
+# Replication slots at least, and PostgreSQL's default of connections.
+SLOTS, CONNECTIONS = 50, 100
 # The new version's data while they are made.
 NEXT = f"{DATA}/version-suivante"
 
@@ -33,11 +36,13 @@ chown --reference={PGDATA} {NEXT}
 """
 # $1 and $2: the versions, $3: the superuser. No password: nobody else is in this container. Modules
 # that PostgreSQL takes at its start only are named, as are slots, which may be logical.
+# $4 to $6: room for as many slots, prepared transactions and locks as the cluster has.
 UPGRADE = f"""
 cd /tmp
 echo 'local all all trust' > hba
 printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = 'pg_stat_statements,pgaudit'" \\
-  'wal_level = logical' 'max_replication_slots = 50' > server.conf
+  'wal_level = logical' "max_replication_slots = $4" "max_prepared_transactions = $5" \\
+  "max_locks_per_transaction = $6" > server.conf
 old=/usr/lib/postgresql/$1/bin new=/usr/lib/postgresql/$2/bin
 $new/initdb --pgdata={NEXT} --username="$3" --encoding=UTF8 --locale=C.UTF-8 --data-checksums \\
   --allow-group-access --auth=peer > log 2>&1 &&
@@ -73,7 +78,10 @@ class Files:
         options = [f"--name={name}", *labels(self.cluster), f"--volume={self.volume}:{DATA}"]
         options += [f"--tmpfs={place}:mode=1777" for place in PRIVATE]
         container = Confined(self.image, user="postgres", options=[*options, "--shm-size=256m"])
-        words = ("upgrade", before, after, self.cluster.settings.postgres_user)
+        s = self.cluster.settings
+        slots = max(tuning.count(s, "max_replication_slots"), SLOTS)
+        room = (slots, tuning.count(s, "max_prepared_transactions"), tuning.locks(s, CONNECTIONS))
+        words = ("upgrade", before, after, s.postgres_user, *map(str, room))
         try:
             container.run("sh", "-euc", UPGRADE, *words, seconds=SECONDS)
         finally:

@@ -29,6 +29,9 @@ from restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from wal_index import SEGMENT_BYTES, number
 
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
+SETTINGS = "/etc/citadelle/restore.conf"
+# The copy's connections (restore.conf): each has its share of the table of locks.
+CONNECTIONS = 20
 LOOK_SECONDS = 1
 # What PostgreSQL's log says of a recovery; no client is connected until the last of them.
 FACTS = {
@@ -49,14 +52,37 @@ class RestoreError(Exception):
         self.reached = reached
 
 
+def room(programs: str, data: Path) -> list[str]:
+    """Return the options by which the data's prepared transactions and locks fit in the copy.
+
+    As many as the cluster had at the backup, or since (its control file), or has now.
+    """
+
+    def said(*argv: str) -> str:
+        found = subprocess.run(argv, capture_output=True, check=False, env={"LC_ALL": "C"})
+        return found.stdout.decode(errors="replace")
+
+    control = said(f"{programs}/pg_controldata", str(data))
+    then = {name: int(n) for name, n in re.findall(r"^(\w+) setting: +(\d+)$", control, re.M)}
+    files = ("-D", str(data), f"--config-file={SETTINGS}")
+    now = int(said(f"{programs}/postgres.distrib", "-C", "max_prepared_transactions", *files) or 0)
+    prepared = max(then.get("max_prepared_xacts", 0), now)
+    each = then.get("max_locks_per_xact", 64)
+    table = each * (then.get("max_connections", 0) + prepared)
+    return [
+        f"--max-prepared-transactions={prepared}",
+        f"--max-locks-per-transaction={max(each, table // (CONNECTIONS + prepared))}",
+    ]
+
+
 class Server:
     """PostgreSQL on restored data, and what its log has said so far."""
 
     def __init__(self, data: Path, options: Sequence[str]) -> None:
-        major = (data / "PG_VERSION").read_text().strip()
+        programs = f"/usr/lib/postgresql/{(data / 'PG_VERSION').read_text().strip()}/bin"
         # Debian's own: ours (docker/postgres/launch.py) would hold to the cluster's parameters.
-        argv = [f"/usr/lib/postgresql/{major}/bin/postgres.distrib", f"--data-directory={data}"]
-        argv += ["--config-file=/etc/citadelle/restore.conf", "--lc-messages=C", *options]
+        argv = [f"{programs}/postgres.distrib", f"--data-directory={data}"]
+        argv += [f"--config-file={SETTINGS}", "--lc-messages=C", *room(programs, data), *options]
         (data / "postmaster.pid").unlink(missing_ok=True)
         self.process = subprocess.Popen(argv, stderr=subprocess.PIPE, text=True, errors="replace")
         self.facts: dict[str, str] = {}

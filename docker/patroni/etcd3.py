@@ -36,6 +36,8 @@ def shared(found: Any, ours: Any) -> Any:  # noqa: ANN401  # JSON
     if isinstance(ours, dict):
         given = found if isinstance(found, dict) else {}
         return {name: shared(given[name], value) for name, value in ours.items() if name in given}
+    if isinstance(ours, list):  # nothing in it is the operator's to change
+        return ours
     plain = type(found) is type(ours) and (not isinstance(found, str) or WORD.fullmatch(found))
     return found if plain else ours
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import yaml
@@ -26,6 +27,7 @@ SELECT name || ' : ' || source FROM pg_settings
 WHERE source NOT IN ('command line', 'override')
     AND name NOT IN ('search_path', 'pgaudit.log') AND name = ANY ('{%s}');
 """
+FORGOTTEN = "idle_in_transaction_session_timeout"
 GOVERNOR = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'governor';"
 # The kernel's bound on what a process of PostgreSQL may allocate (getrlimit(2), RLIMIT_DATA).
 LIMITS = (
@@ -62,15 +64,21 @@ def _shares(cluster: Cluster) -> Finding:
     unbounded = {
         "temp_file_limit": "-1",
         "max_slot_wal_keep_size": "-1",
-        "idle_in_transaction_session_timeout": "0",
+        FORGOTTEN: "0",
         "reserved_connections": "0",
     }
+    good = "fichiers temporaires, WAL retenu, transactions oubliées et connexions ont une borne"
+    if re.fullmatch(r"0[a-z]*", dict(cluster.settings.pg_settings).get(FORGOTTEN, "")):
+        del unbounded[FORGOTTEN]
+        good = (
+            f"Choix de PG_SETTINGS, une transaction oubliée n'est jamais coupée : {FORGOTTEN} = 0\n"
+            "fichiers temporaires, WAL retenu et connexions ont une borne"
+        )
 
     def faults(node: str) -> Iterator[str]:
         found = parameters(cluster, node)
         yield from (f"{n} = {v} : sans borne" for n, v in unbounded.items() if found[n] == v)
 
-    good = "fichiers temporaires, WAL retenu, transactions oubliées et connexions ont une borne"
     return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, unbounded))
 
 

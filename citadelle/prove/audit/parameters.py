@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 
 from citadelle.model.cluster import Cluster
@@ -63,6 +64,8 @@ QUIET = {
     "log_hostname": "off",
     "log_timezone": "UTC",
 }
+# What writes statements or their values to the log, and the value that does not.
+TEXTS = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
 DURABILITY = {
     "fsync": "on",
     "full_page_writes": "on",
@@ -93,6 +96,16 @@ def _set(wanted: Mapping[str, str]) -> Check:
         return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, wanted))
 
     return check
+
+
+def _quiet(cluster: Cluster) -> Finding:
+    """Statements reach the log only where PG_SETTINGS says so, and the report then does too."""
+    chosen = dict(cluster.settings.pg_settings)
+    found = _set(QUIET | {n: v for n, v in TEXTS.items() if n not in chosen})(cluster)
+    if told := [f"{n} = {chosen[n]}" for n, v in TEXTS.items() if chosen.get(n, v) != v]:
+        choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(told)}"
+        return dataclasses.replace(found, seen=f"{choice}\n{found.seen}")
+    return found
 
 
 def _key_files(cluster: Cluster) -> Finding:
@@ -242,7 +255,7 @@ CONTROLS = (
         "PG-21",
         "Ni secret ni superflu dans le journal, heure UTC",
         tuple(CIS + f"3.1.{item}" for item in (16, 17, 18, 23, 26)),
-        _set(QUIET),
+        _quiet,
     ),
     Control(
         "PG-22", "Rien n'affaiblit la durabilité", ("Manuel PostgreSQL 17, 28",), _set(DURABILITY)

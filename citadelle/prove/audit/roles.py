@@ -159,13 +159,14 @@ def _definers(cluster: Cluster) -> list[tuple[str, str]]:
 def _overrides(s: Settings) -> list[str]:
     """Return what config/postgresql/schema.sql.j2 sets: who can read everything hides nothing."""
     readers = (s.postgres_user, s.monitoring_user)
-    traced = {s.postgres_user, s.rewind_user}
+    plain = (s.monitoring_user, s.replicator_user, s.pgbouncer_auth_user)
+    empty, traced = 'search_path=""', "pgaudit.log=all"
+    patient = "statement_timeout=0, lock_timeout=0, transaction_timeout=0, idle_session_timeout=0"
     return [
-        *(
-            f'{user} : search_path=""{", pgaudit.log=all" if user in traced else ""}'
-            for user in (*readers, s.replicator_user, s.rewind_user, s.pgbouncer_auth_user)
-        ),
-        f'{BACKUP_ROLE} : search_path=""',
+        f"{s.postgres_user} : {empty}, {traced}, {patient}, log_min_duration_statement=-1",
+        f"{s.rewind_user} : {empty}, {traced}",
+        *(f"{user} : {empty}" for user in plain),
+        f"{BACKUP_ROLE} : {empty}, {patient}",
         *(f"{user} (postgres) : search_path=public" for user in readers),
     ]
 
@@ -255,6 +256,7 @@ CONTROLS = (
             OVERRIDES,
             lambda c: _overrides(c.settings),
             "search_path vide hors de la base postgres, pgaudit.log = all pour qui peut tout lire, "
+            "ni délai ni requête lente au journal pour l'exploitation, "
             "aucun autre réglage de rôle ou de base",
         ),
     ),

@@ -2,55 +2,174 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 import yaml
 
 from citadelle.base.errors import CitadelleError
-from citadelle.deploy import render
-from citadelle.model import env_file, tuning
+from citadelle.deploy import compose, render
+from citadelle.model import env_file, pg_values, tuning
+from citadelle.prove.audit import parameters
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 
 PG1 = next(container for container in CONTAINERS if container.name == "pg1")
+BASE = "postgresql.base.conf"
 
 
-def test_settings_reach_patroni() -> None:
-    """As they were written, and beside those of the cluster."""
-    topology = factory.topology(PG_SETTINGS="max_wal_size = 8GB; random_page_cost=1.1 ;")
-    found = yaml.safe_load(render.files(topology, PG1, "")["patroni.yml"])["postgresql"]
+def base(chosen: str) -> list[str]:
+    """Return the lines of the file that PostgreSQL reloads, without its comments."""
+    text = render.files(factory.topology(PG_SETTINGS=chosen), PG1, "")[BASE]
+    return [line for line in text.splitlines() if line and not line.startswith("#")]
 
-    assert found["parameters"]["max_wal_size"] == "8GB"
-    assert found["parameters"]["random_page_cost"] == "1.1"
-    assert found["parameters"]["fsync"] == "on"
+
+def everything(chosen: str) -> dict[tuple[str, str], object]:
+    """Return all that is rendered, by container and file."""
+    topology = factory.topology(PG_SETTINGS=chosen)
+    found: dict[tuple[str, str], object] = {
+        (container.name, name): text
+        for container in topology.readers
+        for name, text in render.files(topology, container, "0" * 64).items()
+    }
+    digests = dict.fromkeys((container.name for container in topology.containers), "")
+    found["compose", "file"] = compose.file(topology, digests)
+    return found | {("compose", "values"): compose.values(topology, "", "")}
+
+
+@pytest.mark.parametrize(
+    ("typed", "name", "value"),
+    [
+        *(
+            (typed, "work_mem", "64MB")
+            for typed in (
+                *("work_mem = '64MB'", "work_mem=64 MB", "Work_Mem=64mb", "work_mem=64\u00a0Mo"),
+                *(' ; work_mem="64 Mio";;', "work_mem=64M", "\nwork_mem=64MB;\n"),
+            )
+        ),
+        ("random_page_cost=1,1", "random_page_cost", "1.1"),
+        ("vacuum_cost_limit=2 000", "vacuum_cost_limit", "2000"),
+        ("checkpoint_timeout=15m", "checkpoint_timeout", "15min"),
+        ("log_min_duration_statement=1,5 S", "log_min_duration_statement", "1.5s"),
+        ("jit=non", "jit", "off"),
+        ("DateStyle='iso, dmy'", "datestyle", "iso, dmy"),
+        ("timezone=Europe/Paris", "timezone", "Europe/Paris"),
+        ("app.label='64 mo; l''été = #1 \\n'", "app.label", "64 mo; l'été = #1 \\n"),
+        ("application_name=non", "application_name", "non"),
+        ("temp_tablespaces=''", "temp_tablespaces", ""),
+        ("wal_level=Logical", "wal_level", "logical"),
+        ("track_commit_timestamp=true", "track_commit_timestamp", "on"),
+        ("wal_keep_size=1 Go", "wal_keep_size", "1024"),
+        ("max_worker_processes='016'", "max_worker_processes", "16"),
+    ],
+)
+def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
+    """And it reads back as itself."""
+    found = tuning.settings(typed)
+
+    assert found == ((name, value),)
+    assert tuning.settings(pg_values.written(found)) == found
 
 
 @pytest.mark.parametrize(
     ("value", "reason"),
     [
-        ("fsync=off", "« fsync » ne se règle pas ici"),
-        ("jit_provider=/tmp/x", "attendu « nom=valeur »"),
-        ("jit_provider=x", "« jit_provider » ne se règle pas ici"),
-        ("log_min_duration_statement=0", "ne se règle pas ici"),
+        ("FSync=off", "« fsync » ne se règle pas ici : un commit acquitté"),
+        ("jit_provider=/tmp/x", "n'exécute que le code livré"),
+        ("include='/tmp/x'", "ne vient que des fichiers livrés"),
+        ("include '/tmp/x'", "attendu « nom=valeur »"),
+        ("max_connections=500", "se règle par PG_MAX_CONNECTIONS"),
         ("max_slot_wal_keep_size=-1", "remplirait le disque"),
+        ("wal_level=Minimal", "ni réplica ni sauvegarde"),
+        ("wal_level=logique", "attendu replica ou logical"),
+        ("datestyle=German", "en ISO"),
+        ("default_transaction_isolation=serializable", "un réplica refuserait"),
+        ("max_locks_per_transaction=16", "un entier, 32 au moins"),
+        ("max_worker_processes=1.5", "un entier, 2 au moins"),
+        ("wal_keep_size=0", "16MB au moins"),
+        ("max_locks_per_transaction=100000", "PG_MEMORY_MB = 3072 ne suffit pas"),
+        ("max_worker_processes=500", "PG_MEMORY_MB = 3072 ne suffit pas"),
+        ("vacuum_cost_limit=1,000", "écrivez 1000 ou 1.000"),
         ("max_wal_size", "attendu « nom=valeur »"),
-        ("work_mem='4MB'", "attendu « nom=valeur »"),
-        ("work_mem=4MB;work_mem=8MB", "« work_mem » est donné deux fois"),
+        ("max_wal_size=", "attendu « nom=valeur »"),
+        ("work_mem='4MB", "attendu « nom=valeur »"),
+        ("work_mem=4MB, jit=off", "séparés par « ; »"),
+        ("app.a='1\nfsync=off'", "ni saut de ligne"),
+        ("work_mem=4MB;WORK_MEM=8MB", "« work_mem » est donné deux fois"),
     ],
 )
-def test_other_setting_is_refused(value: str, reason: str) -> None:
-    """A promise, a program, a text that could hold a patient's name."""
+def test_refusal_gives_its_reason(value: str, reason: str) -> None:
+    """A promise, a program, a value that would be ignored or that would not fit."""
     with pytest.raises(CitadelleError, match="PG_SETTINGS") as refused:
         env_file.parse(factory.env(PG_SETTINGS=value))
 
     assert reason in str(refused.value)
 
 
-def test_what_the_cluster_sets_is_not_set_twice() -> None:
-    """The second would win in the file, unseen."""
-    topology = factory.topology(PG_SETTINGS="max_slot_wal_keep_size=64GB")
-    text = render.files(topology, PG1, "")["patroni.yml"]
-    found, shared = yaml.safe_load(text), yaml.safe_load(render.dynamic_configuration(topology))
-    names = {*found["postgresql"]["parameters"], *shared["postgresql"]["parameters"]}
+def test_what_is_pinned_or_audited_is_refused() -> None:
+    """The command line would win, unseen; or the audit would fail."""
+    found = yaml.safe_load(render.files(factory.topology(), PG1, "")["patroni.yml"])
+    shared = {*found["bootstrap"]["dcs"]["postgresql"]["parameters"]}
+    names = {*found["postgresql"]["parameters"], *parameters.QUIET}
+    names |= shared - {*factory.topology().settings.pg_shared}
 
-    assert [name for name in names if tuning.ALLOWED.fullmatch(name)] == ["max_slot_wal_keep_size"]
-    assert text.count("max_slot_wal_keep_size:") == 1
+    assert [name for name in names if not tuning.refusal(name)] == []
+
+
+def test_what_a_release_took_is_still_taken() -> None:
+    """Memory that the container does not have is told of, not refused."""
+    chosen = (
+        "work_mem=4GB;maintenance_work_mem=8GB;temp_buffers=1GB;wal_buffers=-1;jit=off;"
+        "max_slot_wal_keep_size=64GB;autovacuum_max_workers=200;max_parallel_workers=64;"
+        "log_temp_files=0;checkpoint_completion_target=.9;jit_above_cost=1e6;wal_compression=lz4"
+    )
+    s = factory.topology(PG_SETTINGS=chosen).settings
+
+    assert s.pg_settings == tuple(tuple(item.split("=")) for item in chosen.split(";"))
+    assert ["PG_MEMORY_MB" in line for line in tuning.oversized(s)] == [True] * 2
+
+
+def test_each_setting_has_one_line() -> None:
+    """Ours gives way; a text cannot leave its quotes."""
+    lines = base("max_slot_wal_keep_size=64GB; DateStyle=iso; app.a='l''été \\'; wal_level=logical")
+    names = [line.partition(" ")[0] for line in lines]
+
+    assert all(re.fullmatch(r"[a-z_.]+ = '([^'\\]|''|\\\\)*'", line) for line in lines)
+    assert len(names) == len({*names})
+    assert {"max_slot_wal_keep_size = '64GB'", "app.a = 'l''été \\\\'"} < {*lines}
+    assert "wal_level" not in names
+
+
+@pytest.mark.parametrize(
+    "chosen", ["work_mem=1GB", "timezone=Europe/Paris", "max_parallel_workers=64"]
+)
+def test_reloaded_setting_changes_one_file(chosen: str) -> None:
+    """No container is replaced for it."""
+    before, after = everything(""), everything(chosen)
+
+    assert {key[1] for key in before if before[key] != after[key]} == {BASE}
+
+
+def test_patroni_gets_what_it_alone_may_set() -> None:
+    """Of the same types as the defaults: docker/patroni/etcd3.py believes no other."""
+    chosen = "max_locks_per_transaction=256; wal_level=logical; track_commit_timestamp=oui"
+    shared = yaml.safe_load(render.dynamic_configuration(factory.topology(PG_SETTINGS=chosen)))
+    wanted = {"max_locks_per_transaction": 256, "wal_level": "logical", "wal_keep_size": 256}
+    wanted["track_commit_timestamp"] = "on"
+
+    assert wanted.items() <= shared["postgresql"]["parameters"].items()
+
+
+def test_container_has_room_for_every_worker() -> None:
+    """Beyond the default ones."""
+    chosen = "max_worker_processes=108; autovacuum_max_workers=13; max_wal_senders=11"
+    default, more = (factory.topology(PG_SETTINGS=text).settings for text in ("", chosen))
+
+    assert tuning.processes(more) - tuning.processes(default) == 111
+
+
+def test_usual_memory_settings_fit() -> None:
+    """A parallel hash join included."""
+    s = factory.topology(PG_SETTINGS="work_mem=64MB; maintenance_work_mem=1GB").settings
+
+    assert [*tuning.oversized(s)] == []

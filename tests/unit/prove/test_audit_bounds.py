@@ -83,3 +83,12 @@ def test_setting_without_a_bound_is_seen(
 ) -> None:
     """PostgreSQL's own defaults."""
     assert failing(monkeypatch, node, **{name: value}) == {"PG-42"}
+
+
+def test_chosen_lack_of_a_bound_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is no fault, and the report says whose choice it is."""
+    monkeypatch.setattr(bounds, "parameters", lambda *_: BOUNDED | {bounds.FORGOTTEN: "0"})
+    found = bounds.CONTROLS[2].check(factory.cluster(PG_SETTINGS=f"{bounds.FORGOTTEN}=0"))
+
+    assert found.ok
+    assert "Choix de PG_SETTINGS" in found.seen

@@ -17,6 +17,7 @@ COMMON = {
     **parameters.CONNECTIONS,
     **parameters.LINES,
     **parameters.QUIET,
+    **parameters.TEXTS,
     **parameters.DURABILITY,
     "log_replication_commands": "on",
     "pg_stat_statements.track_utility": "off",
@@ -226,3 +227,16 @@ def test_database_that_was_not_read_is_no_success(
     found = wrong_rights(monkeypatch, {(roles.DATABASES, ""): listed})
 
     assert found == {"PG-35", "PG-36", "PG-37", "PG-39"}
+
+
+def test_statements_in_the_log_are_a_choice_or_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The report tells either."""
+    monkeypatch.setattr(
+        parameters, "parameters", lambda *_: COMMON | {"log_min_duration_statement": "500"}
+    )
+    [control] = [c for c in parameters.CONTROLS if c.identifier == "PG-21"]
+    chosen = control.check(factory.cluster(PG_SETTINGS="log_min_duration_statement=500ms"))
+
+    assert not control.check(factory.cluster()).ok
+    assert chosen.ok
+    assert "Choix de PG_SETTINGS" in chosen.seen

@@ -119,6 +119,10 @@ etcd3:
     # SYNCHRONOUS_STRICT. Sans réplica sain, « false » : le primaire continue seul, et ne peut alors être
     # remplacé ; « true » : ses commits attendent un réplica, même distant.
     synchronous_mode_strict: false
+    # Patroni supprime les emplacements de réplication qu'il ne connaît pas, sauf ceux-ci : les vôtres, avec
+    # wal_level=logical.
+    ignore_slots:
+      - type: logical
     postgresql:
       # Rembobiner plutôt que recopier, et emplacements de réplication pour chaque membre.
       use_pg_rewind: true
@@ -126,14 +130,17 @@ etcd3:
       # Paramètres que Patroni n'accepte que d'ici : ils doivent être égaux sur tous les nœuds.
       parameters:
         max_connections: 200
+        # Nécessaire à pg_rewind même sans sommes de contrôle.
+        wal_log_hints: "on"
+        # PG_SETTINGS change les suivants. wal_keep_size est en Mio : Patroni l'écrit toujours dans
+        # postgresql.conf, qui l'emporte sur postgresql.base.conf.
         max_wal_senders: 10
         max_replication_slots: 10
         max_worker_processes: 8
         max_prepared_transactions: 0
         max_locks_per_transaction: 64
-        wal_level: replica
-        # Nécessaire à pg_rewind même sans sommes de contrôle.
-        wal_log_hints: "on"
+        wal_keep_size: 256
+        wal_level: "replica"
         track_commit_timestamp: "off"
 
 # --- Premier démarrage du cluster --------------------------------------------------------
@@ -233,6 +240,7 @@ postgresql:
       sslkey: /etc/citadelle/tls/rewind.key
       sslrootcert: /etc/citadelle/tls/ca-server.crt
       gssencmode: disable
+  # Seulement ce qui tient une promesse : sur la ligne de commande de PostgreSQL, et refusé dans PG_SETTINGS.
   parameters:
     # Qui entre : config/postgresql/pg_hba.conf.j2 ; rien d'autre ne compte.
     hba_file: /etc/citadelle/pg_hba.conf
@@ -280,7 +288,6 @@ postgresql:
     # BACKUP_MIN_FREE_MB sur le disque, et qu'il en attend plus de BACKUP_QUEUE_MB.
     archive_mode: "on"
     archive_command: /usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p
-    archive_timeout: 60s
 
     # Ce qui protège les données : jamais moins, même si /config le demande.
     fsync: "on"
@@ -299,24 +306,7 @@ postgresql:
     tcp_keepalives_idle: 5
     tcp_keepalives_interval: 2
     tcp_keepalives_count: 3
-    # Zéro : pas de limite à un client qui cesse un moment de lire (pg_dump sur un disque lent). Un pair mort est
-    # vu par les délais ci-dessus.
-    tcp_user_timeout: 0
 
-    # Mémoire partagée (PG_SHARED_BUFFERS_MB), des 3072 Mio du conteneur (PG_MEMORY_MB).
-    shared_buffers: 128MB
-    # WAL gardé pour un réplica absent : au-delà, il le prend au dépôt (le disque ne se remplit pas).
-    # PG_SETTINGS en garde davantage.
-    max_slot_wal_keep_size: 2GB
-    wal_keep_size: 256MB
-
-    # Ce qu'une session peut prendre aux autres. Mémoire et verrous, que PostgreSQL ne compte pas par
-    # session, sont surveillés à part (docker/postgres/governor.py).
-    # Fichiers temporaires : un tri ou un index qui en demande plus échoue. Le superutilisateur peut
-    # le permettre à une session (SET temp_file_limit).
-    temp_file_limit: 10240MB
-    # Une transaction oubliée retient ses verrous et empêche le nettoyage : coupée après une heure.
-    idle_in_transaction_session_timeout: 1h
     # Places que les applications ne prennent jamais : au superutilisateur, puis aux rôles internes et
     # à la supervision (pg_use_reserved_connections, config/postgresql/schema.sql.j2).
     superuser_reserved_connections: 3
@@ -342,10 +332,7 @@ postgresql:
     log_connections: "on"
     log_disconnections: "on"
     log_replication_commands: "on"
-    log_checkpoints: "on"
-    log_lock_waits: "on"
     log_timezone: UTC
-    timezone: UTC
 
     # Trace d'audit (docs/trace.md) : ce qu'elle prend de tous les rôles ; un superutilisateur y
     # laisse tout (schema.sql). « function » : une fonction SECURITY DEFINER lirait sans trace.

@@ -27,23 +27,31 @@ VALIDATORS = {
     Role.GATEWAY: HAPROXY,
     Role.HAPROXY: HAPROXY,
 }
-# An empty PostgreSQL with the settings on its standard input.
-EMPTY = """
-cat > /tmp/base.conf
-"$0/initdb" --pgdata=/tmp/data --auth=peer --no-sync > /tmp/said
-set -- -D /tmp/data --config-file=/tmp/base.conf --shared-preload-libraries=pg_stat_statements "$@"
+# PostgreSQL starts with the settings on its standard input, and ends: in initdb's first step, which
+# takes a tenth of the time. Its memory is not the cluster's, which runs beside it. A module's
+# settings are only read by a whole server, which then only warns of those that it does not take.
+START = r"""
+cd /tmp
+cat > base.conf
+set -- -c config_file=/tmp/base.conf "$@"
+small='-c shared_buffers=16MB -c huge_pages=off'
+refused() { grep -E 'WARNING|FATAL|PANIC|HINT|DETAIL|LOG: .*parameter' log >&2; exit 1; }
+mkdir -m 700 boot
+mkdir -p boot/{global,base/1,pg_multixact/{members,offsets},pg_logical/{snapshots,mappings}} \
+    boot/pg_{wal,xact,subtrans,notify,replslot,twophase,tblspc,stat,dynshmem,serial,commit_ts}
+touch boot/postgresql.auto.conf
+basename "${0%/bin}" | tee boot/PG_VERSION > boot/base/1/PG_VERSION
+"$0/postgres" --boot -F -X 16777216 -D boot "$@" $small < /dev/null 2> log || refused
+set -- "$@" -c shared_preload_libraries=pg_stat_statements
+if grep -q '^pg_stat_statements\.' base.conf; then
+    "$0/initdb" --pgdata=data --auth=peer --no-sync > said
+    "$0/postgres" --single -D data "$@" $small template1 < /dev/null > said 2> log || refused
+    if grep -q WARNING log; then refused; fi
+fi
 """
-# For one user, who says nothing: it starts, and ends. Its memory is not the cluster's, which runs
-# beside it. Of a module's setting that it does not take, it only warns.
-START = f"""{EMPTY}
-"$0/postgres" --single "$@" --shared-buffers=16MB --huge-pages=off template1 \\
-    < /dev/null > /tmp/said 2> /tmp/log && ! grep -q WARNING: /tmp/log && exit
-grep -v ' LOG:  \\(checkpoint\\|database\\)' /tmp/log >&2
-exit 1
-"""
-# How many huge pages one PostgreSQL needs, and how many the machine has.
-PAGES = f"""{EMPTY}
-"$0/postgres" -C shared_memory_size_in_huge_pages "$@" 2> /tmp/log
+# Then how many huge pages one PostgreSQL needs, and how many the machine has.
+PAGES = f"""{START}
+"$0/postgres" -C shared_memory_size_in_huge_pages -D boot "$@" 2> log || refused
 sed -n 's/^HugePages_Total: *//p' /proc/meminfo
 """
 IMAGES = {Role.PG: "pg", Role.GATEWAY: "haproxy", Role.HAPROXY: "haproxy"}

@@ -136,3 +136,8 @@ def test_operator_s_tool_sees_what_is_written() -> None:
     found = etcd3.Etcd3({name: FILE[name] for name in ("members", "hosts")}, None)
 
     assert found._cluster_from_nodes({"config": node}) == {"config": {"intrus": 1}}
+
+
+def test_list_is_never_etcd_s() -> None:
+    """Which slots Patroni leaves alone: anything could stand in it."""
+    assert believed("config", HONEST | {"ignore_slots": [{"name": "a\nb"}]}) == HONEST

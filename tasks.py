@@ -18,6 +18,7 @@ from citadelle.commands import (
     rolling,
     rotate,
     terminals,
+    tune,
     upgrade,
     vault,
     wan,
@@ -29,6 +30,7 @@ namespace = Collection(
     *(cluster.status_, cluster.doctor, logs.logs, logs.trace, cluster.render, cluster.restart),
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
+    tune.tune,
     *(proofs.bench, proofs.stress, proofs.audit),
     *(wan.wan, machines.flows, cluster.fencer, repairs.failover),
 )

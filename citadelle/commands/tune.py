@@ -1,0 +1,99 @@
+"""Settings that suit the machines: proposed, and written to ``.env`` on request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from invoke.context import Context
+from invoke.tasks import task
+from rich.table import Table
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count, quantity
+from citadelle.base.progress import console, plain, table
+from citadelle.commands.shared import alone, current_cluster, operator
+from citadelle.model import env, sizing, tuning
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import Machine
+from citadelle.operate import survey
+
+NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
+
+
+@task(help={"write": "Écrire les propositions dans .env ; le cluster n'est pas touché."})
+def tune(_c: Context, write: bool = False) -> None:
+    """Proposer mémoire, WAL, processus et pools d'après la taille des machines.
+
+    Le plus petit PostgreSQL décide. Vos autres réglages de PG_SETTINGS restent.
+    """
+    with operator("le cluster n'a pas été touché"):
+        cluster = current_cluster()
+        changes = _proposed(cluster)
+        if not changes:
+            console.print("Rien à changer : .env a déjà ces valeurs.")
+        elif write:
+            with alone("tune"):
+                _write(cluster, changes)
+            console.print(f".env : écrit {', '.join(changes)}. Rien n'est appliqué : {NEXT}")
+        else:
+            console.print(f"Rien n'est changé. « invoke tune --write » écrit .env ; puis {NEXT}")
+
+
+def _proposed(cluster: Cluster) -> dict[str, str]:
+    """Show what suits the machines; return the variables that would change."""
+    topology = cluster.topology
+    sizes = {m: _size(m) for m in dict.fromkeys(map(topology.machine, cluster.pg))}
+    share = sizing.share(topology, sizes)
+    proposed = sizing.propose(topology, share)
+    advice = [*sizing.compared(cluster.settings, proposed)]
+    for machine, size in sizes.items():
+        console.print(plain(f"{machine.name} : {_told(size)}"))
+    console.print(f"Pour chaque PostgreSQL : {_told(share)}", _grid(advice))
+    if proposed.pg_memory_mb > share.memory_mb:
+        console.print(
+            f"Attention : il faut {count(proposed.pg_memory_mb)} Mio à chaque PostgreSQL, plus que "
+            "sa part. Ajoutez de la mémoire, ou baissez PG_MAX_CONNECTIONS."
+        )
+    for warning in tuning.oversized(proposed):
+        console.print(plain(f"Attention : {warning}."))
+    return sizing.variables(proposed, advice)
+
+
+def _size(machine: Machine) -> sizing.Size:
+    found = survey.look(machine)
+    memory, processors, disk = map(found.number, ("memory_total", "processors", "disk_total"))
+    if not (memory and processors and disk):
+        raise CitadelleError(f"{machine.name} ne dit pas sa taille : « invoke machines.check ».")
+    return sizing.Size(memory >> 10, processors, disk >> 10)
+
+
+def _told(size: sizing.Size) -> str:
+    return (
+        f"{count(size.memory_mb)} Mio de mémoire, {quantity(size.processors, 'processeur')}, "
+        f"{count(size.disk_mb >> 10)} Gio de disque"
+    )
+
+
+def _grid(advice: Iterable[sizing.Advice]) -> Table:
+    values = ("Actuel", "Proposé")
+    grid = table("Propositions", "Réglage", *values, "Pourquoi", numbers=values)
+    grid.columns[0].no_wrap = True
+    for one in advice:
+        proposed = "=" if one.proposed == one.current else one.proposed
+        grid.add_row(one.name, plain(one.current), proposed, one.why)
+    return grid
+
+
+def _write(cluster: Cluster, changes: dict[str, str]) -> None:
+    """Leave ``.env`` as it was unless it reads back: it may have PG_SETTINGS on several lines."""
+    if current_cluster() != cluster:
+        raise CitadelleError(".env ou machines.yml vient de changer : relancez « invoke tune ».")
+    file = cluster.home.env_file
+    before = file.read_bytes()
+    try:
+        env.change(cluster.home, changes)
+        current_cluster()
+    except CitadelleError as error:
+        file.write_bytes(before)
+        lines = "\n".join(f"{name}={value}" for name, value in changes.items())
+        raise CitadelleError(f"{error}\n.env est inchangé ; à y reporter :\n{lines}") from None

@@ -1,0 +1,48 @@
+"""`invoke tune` writes ``.env`` only when asked, and never breaks it."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+from invoke.context import Context
+from invoke.exceptions import Exit
+
+from citadelle.base.workspace import Home
+from citadelle.commands import shared, tune
+from citadelle.model import env, sizing
+from citadelle.model.cluster import Cluster
+
+
+def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home:
+    """Return the current home, on a large machine."""
+    home = Home(place)
+    env.create(home, {"PG_SETTINGS": chosen})
+    env.place(home)
+    monkeypatch.setattr(shared, "home", lambda: home)
+    monkeypatch.setattr(tune, "_size", lambda _: sizing.Size(2**17, 48, 2**21))
+    return home
+
+
+def test_written_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Beside what the operator had."""
+    home = home_with(tmp_path, monkeypatch, "DateStyle = 'iso, mdy'")
+    before = home.env_file.read_bytes()
+    tune.tune(Context())
+    assert home.env_file.read_bytes() == before
+
+    tune.tune(Context(), write=True)
+    chosen = dict(Cluster.load(home).settings.pg_settings)
+    assert (chosen["datestyle"], chosen["max_parallel_workers"]) == ("iso, mdy", "16")
+
+
+@pytest.mark.parametrize("chosen", ['"jit=off;\napp.a=1"', "\"jit=off; app.a='1 #2'\""])
+def test_file_stays_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> None:
+    """Written or not, with what one line of it cannot say plainly."""
+    home = home_with(tmp_path, monkeypatch, chosen)
+    before = {*Cluster.load(home).settings.pg_settings}
+    with contextlib.suppress(Exit):
+        tune.tune(Context(), write=True)
+
+    assert before <= {*Cluster.load(home).settings.pg_settings}

@@ -1,0 +1,77 @@
+"""What `invoke tune` proposes fits the machines, and is always a valid ``.env``."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.model import sizing, tuning
+from citadelle.model.sizing import Size
+from citadelle.model.topology import Topology
+from tests.unit import factory
+
+LARGE = Size(memory_mb=28 * 1024, processors=16, disk_mb=500 * 1024)
+OTHERS = ("", "timezone=Europe/Paris; app.a='l''été; 1'", "max_locks_per_transaction=1024")
+OTHERS += ("max_worker_processes=64; work_mem=1GB", "max_prepared_transactions=500")
+
+
+def changes(topology: Topology, size: Size) -> dict[str, str]:
+    """Return what would be written."""
+    proposed = sizing.propose(topology, size)
+    return sizing.variables(proposed, sizing.compared(topology.settings, proposed))
+
+
+def test_dedicated_machine_is_used() -> None:
+    """A quarter for the buffers, a worker for each processor."""
+    found = changes(factory.topology(), LARGE)
+
+    assert (found["PG_MEMORY_MB"], found["PG_SHARED_BUFFERS_MB"]) == ("28672", "7168")
+    assert {"max_parallel_workers=16", "max_wal_size=16GB"} < {*found["PG_SETTINGS"].split("; ")}
+
+
+def test_nodes_share_their_machine() -> None:
+    """With the system, the other nodes and the repository."""
+    topology = factory.topology()
+    found = sizing.share(topology, {topology.machines[0]: Size(64 * 1024, 12, 400_000)})
+
+    assert (found.processors, found.disk_mb) == (4, 100_000)
+    assert 16 * 1024 < found.memory_mb < 64 * 1024 * 0.9 / 3
+
+
+def drawn(chance: random.Random) -> dict[str, str]:
+    """Return variables that are valid together."""
+    while True:
+        pool = chance.choice([4, 12, 40, 300, 1000])
+        given = {
+            "PG_MAX_CONNECTIONS": chance.choice([50, 300, 2500, 4990, 5000]),
+            "PG_MEMORY_MB": chance.choice([1024, 3072, 100_000]),
+            "PGBOUNCER_POOL_SIZE": pool,
+            "PGBOUNCER_SESSIONS": chance.randrange(1, pool),
+            "HAPROXY_CLIENTS_PER_ADDRESS": chance.choice([0, 0, 100]),
+            "HAPROXY_RO_PRIMARY": chance.choice(["jamais", "secours"]),
+            "EXTRA_DATABASES": ",".join(f"base{n}" for n in range(chance.choice([0, 1, 12]))),
+            "PG_SETTINGS": chance.choice(OTHERS),
+        }
+        try:
+            factory.topology(**given)
+        except CitadelleError:
+            continue
+        return {name: str(value) for name, value in given.items()}
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_proposal_is_valid_and_final(seed: int) -> None:
+    """Whatever the machine and what .env had; the operator's other settings stay."""
+    chance = random.Random(seed)  # noqa: S311  # a test's cases
+    given = drawn(chance)
+    size = Size(*(int(2 ** chance.uniform(0, most)) for most in (23, 11, 27)))
+    before = factory.topology(**given)
+    after = factory.topology(**(given | changes(before, size)))
+    kept = {pair for pair in before.settings.pg_settings if pair[0] not in sizing.WHY}
+
+    assert changes(after, size) == {}
+    assert kept <= {*after.settings.pg_settings}
+    assert after.direct_connections >= before.direct_connections
+    assert [*tuning.oversized(after.settings)] == []

@@ -26,8 +26,9 @@ from citadelle.commands import (
 )
 
 namespace = Collection(
-    *(cluster.env_, cluster.build, cluster.up, cluster.start, cluster.down, cluster.destroy),
+    *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
     *(cluster.status_, cluster.doctor, logs.logs, logs.trace, cluster.render, cluster.restart),
+    *(rolling.plan, rolling.up),
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
     tune.tune,
@@ -36,7 +37,10 @@ namespace = Collection(
 )
 
 GROUPS = {
-    "certs": (certificates.certs, certificates.certs_list, certificates.certs_check),
+    "certs": (
+        *(certificates.certs, certificates.certs_list, certificates.certs_check),
+        *(certificates.certs_renew, certificates.certs_timer),
+    ),
     "machines": (machines.machines_check, machines.machines_prepare),
     "node": (cluster.node_remove, repairs.node_rebuild),
     "etcd": (repairs.etcd_repair,),

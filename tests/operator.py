@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 
 from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
 
@@ -50,3 +51,36 @@ def invoke(
         timeout=seconds,
         check=False,
     )
+
+
+class Started:
+    """A task that runs, whose output is read as it comes."""
+
+    def __init__(self, process):
+        self.process, self.said = process, ""
+
+    def until(self, words):
+        """Read up to the line that has these words."""
+        for line in self.process.stdout:
+            self.said += line
+            if words in line:
+                return
+        raise AssertionError(f"« {words} » jamais dit :\n{self.said}")
+
+    def end(self):
+        """Return its exit code."""
+        self.said += self.process.communicate(timeout=COMMAND_SECONDS)[0]
+        print(self.said)
+        return self.process.returncode
+
+
+@contextmanager
+def started(home, *task):
+    """Start one Invoke task; it is killed if it outlives the block."""
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    variables = environment(home, PYTHONUNBUFFERED="1")
+    with subprocess.Popen(argv(*task), cwd=ROOT, env=variables, text=True, **pipes) as process:
+        try:
+            yield Started(process)
+        finally:
+            process.kill()

@@ -25,6 +25,8 @@ from citadelle.model.topology import Topology
 LIMIT_SECONDS = 10
 # What the timer counts: it then starts one psql per database.
 TIMER_SECONDS = LIMIT_SECONDS - 1
+# The longest that a command sets for a pause of its own, but for a major upgrade.
+ENDED_SECONDS = 35
 # Starting a process in a container takes up to a second on two busy cores.
 ARM_SECONDS = 5
 # pgbouncer's private tmpfs (docker/compose.yaml); its name is the console's user on the socket.
@@ -35,13 +37,14 @@ TOKEN = f"{DIRECTORY}/citadelle.operate.pause"
 # RESUME of what is not paused: that is success. Anything else is tried again for a minute.
 TIMER = f"""
 set -u
-file=$1 token=$2 left=$3 directory=$4 port=$5
+file=$1 token=$2 left=$3 whole=$3 directory=$4 port=$5
 shift 5
 if [ -r "$file" ] && read -r _ other < "$file" && kill -0 "$other" 2>/dev/null; then exit 3; fi
 echo "$token $$" > "$file"
 while [ "$left" -gt 0 ]; do
   sleep 1
   left=$((left - 1))
+  [ ! -e "$file.renew" ] || {{ rm -f "$file.renew"; left=$whole; }}
   [ -r "$file" ] && read -r held _ < "$file" && [ "$held" = "$token" ] || exit 0
 done
 for database; do
@@ -58,7 +61,11 @@ rm -f "$file"
 """
 # Arguments: token file, token. Succeeds when this token's timer is alive.
 ARMED = '[ -r "$1" ] && read -r held pid < "$1" && [ "$held" = "$2" ] && kill -0 "$pid"'
-# The same arguments. Another command's token stays.
+# The same arguments. It then counts from its start again.
+RENEW = f'{ARMED} && : > "$1.renew"'
+# Argument: token file. Succeeds when any command's timer is alive.
+ANY_ARMED = '[ -r "$1" ] && read -r _ pid < "$1" && kill -0 "$pid"'
+# Arguments: token file, token. Another command's token stays.
 DISARM = '[ ! -r "$1" ] || { read -r held _ < "$1" && [ "$held" != "$2" ]; } || rm -f "$1"'
 
 
@@ -68,6 +75,12 @@ class Switch:
 
     topology: Topology
     token: str
+
+    def renew(self) -> None:
+        """Start every timer over; CitadelleError when one has ended."""
+        _everywhere(
+            self.topology, lambda pooler: _sh(self.topology, pooler, RENEW, TOKEN, self.token)
+        )
 
     def disarm(self, but: Collection[str] = ()) -> None:
         """Put every timer out, but for those that still have somebody to resume.
@@ -95,6 +108,24 @@ def arm(topology: Topology, databases: Sequence[Database], seconds: int = TIMER_
     _everywhere(topology, lambda pooler: _start(switch, pooler, databases, seconds))
     _everywhere(topology, lambda pooler: _wait_armed(switch, pooler))
     return switch
+
+
+def wait_ended(topology: Topology) -> None:
+    """Wait for the timers of a command that was killed: they resume what it had paused."""
+
+    def alive(pooler: str) -> bool:
+        try:
+            _sh(topology, pooler, ANY_ARMED, TOKEN)
+        except CitadelleError:
+            return False
+        return True
+
+    def missing() -> str | None:
+        with ThreadPoolExecutor() as pool:
+            return "en cours" if any(pool.map(alive, topology.pgbouncer)) else None
+
+    advice = "Une autre bascule en cours ? Sinon, réessayez."
+    wait_until(missing, "Garde d'une autre commande", ENDED_SECONDS, advice)
 
 
 def timer_arguments(

@@ -3,55 +3,64 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 
 import psycopg
 import yaml
 
 from citadelle.apply import (
+    applied,
     election,
     etcd_leader,
     moves,
     outage,
-    recreate,
+    plan,
+    planning,
     reload,
     restoring,
     volumes,
-    workstations,
 )
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
-from citadelle.clients import connect, dcs, engine, etcd, etcd_users
+from citadelle.clients import connect, dcs, engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import compose, delivery, image_build, images, render, validate
+from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
 from citadelle.machines import preflight
-from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
 from citadelle.observe import copying, diagnosis, journal, show, status, words
+from citadelle.observe.status import Status
 
 # Named deadlines, in seconds, for a machine of two slow cores.
 PRIMARY_SECONDS = 180
 REPLICAS_SECONDS = 240
 ENTRANCES_SECONDS = 60
 HEALTH_SECONDS = 120
+# PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
+STOP_SECONDS = 60
 
 
-def up(cluster: Cluster) -> Steps:
-    """Bring the cluster to what .env says, from any state; do nothing that is done already.
+def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
+    """Start the cluster as it is described, from any state; replace at once what differs.
+
+    The containers of ``spare`` serve, and are left as they are.
 
     Raises:
         CitadelleError: before anything is touched when something is missing, or naming the
             step that did not reach its state in time.
     """
     journal.refuse(cluster.home, "Démarrer")
-    steps = Steps()
-    prepare(cluster, steps)
+    steps, ran = Steps(), _running(cluster)
+    prepare(cluster, steps, spare)
     restoring.refuse(cluster)
+    if ran:
+        # First: a certificate may have expired, and who is copied must know who copies it.
+        with contextlib.suppress(CitadelleError):
+            reload_files(cluster)
     if election.suspended(cluster):
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
             start(cluster, *cluster.pg)
@@ -61,7 +70,8 @@ def up(cluster: Cluster) -> Steps:
             # The first to come makes the cluster: not a node of the remote datacentre.
             start(cluster, *(node for node in cluster.pg if not cluster.topology.is_remote(node)))
             wait_primary(cluster)
-        start(cluster, *cluster.topology.container_names)
+        start(cluster, *cluster.topology.container_names, spare=spare)
+        _reopen_poolers(cluster, ran)
         wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
@@ -69,33 +79,31 @@ def up(cluster: Cluster) -> Steps:
     election.release_empty(cluster)
     if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
         raise CitadelleError("\n".join(f"{line}." for line in held))
-    if _unready(Patroni(cluster)):
-        # Who is copied must know who copies it; who does not answer yet reads it as it starts.
-        with contextlib.suppress(CitadelleError):
-            read_rules(cluster)
     with steps.step("PostgreSQL : réplicas") as tell:
         wait_replicas(cluster, tell)
         share_configuration(cluster)
-    read_rules(cluster)
+    if ran:
+        reload_files(cluster)
     with steps.step("Écriture et lecture par chaque entrée"):
-        _wait_entrances(cluster)
+        wait_entrances(cluster)
     with steps.step("Santé de tous les conteneurs"):
         wait_healthy(cluster)
-    backups.ensure_first(cluster, steps)
-    etcd_leader.keep_apart(cluster, steps)
+    if not spare:  # else the primary may not archive yet
+        backups.ensure_first(cluster, steps)
+        etcd_leader.keep_apart(cluster, steps)
     # Of an interrupted `rotate`: all know those of .env now.
     cluster.home.rotation.unlink(missing_ok=True)
+    cluster.home.replacing.unlink(missing_ok=True)
     return steps
 
 
-def prepare(cluster: Cluster, steps: Steps) -> None:
+def prepare(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
     """Bring up everything but PostgreSQL, and deliver its files."""
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
-    outage.announce(cluster)
     install(cluster, steps, may_stop=True)
     with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
-        start(cluster, *_before_patroni(cluster.topology))
+        start(cluster, *_before_patroni(cluster.topology), spare=spare)
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster)
         if etcd_users.is_blank(cluster):
@@ -103,7 +111,19 @@ def prepare(cluster: Cluster, steps: Steps) -> None:
             stop_postgres(cluster)
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
+        applied.record(cluster)
     install_postgres(cluster, steps)
+
+
+def _running(cluster: Cluster) -> set[str]:
+    return {name for name, one in containers.look(cluster)[0].items() if one["State"]["Running"]}
+
+
+def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
+    """Restart those whose port a killed command left closed."""
+    topology = cluster.topology
+    if closed := [p for p in cluster.pgbouncer if p in ran and not pgbouncer.listens(topology, p)]:
+        engine.docker("restart", *map(topology.container, closed))
 
 
 def start_primary(cluster: Cluster, node: str) -> None:
@@ -136,16 +156,12 @@ def stop_postgres(cluster: Cluster) -> None:
             compose.run(cluster, "stop", *services)
 
 
-def read_rules(cluster: Cluster) -> None:
-    """Make what runs read again who may enter, where that is newer."""
-    members = Patroni(cluster).members()
-    running = [
-        m.name for m in members if m.state in ("running", "streaming") and m.name in cluster.pg
-    ]
-    if reloaded := reload.pg_hba(cluster.topology, running):
-        console.print(f"  pg_hba.conf relu sans redémarrage : {', '.join(reloaded)}")
-    if reloaded := reload.poolers(cluster):
-        console.print(f"  Bases relues sans redémarrage : {', '.join(reloaded)}")
+def reload_files(cluster: Cluster) -> None:
+    """Have what runs take the delivered files that it can take without a restart."""
+    found = planning.make(cluster)
+    if actions := [*plan.reloads(found.desired, found.observed)]:
+        reload.run(cluster, actions)
+        console.print(f"  Rechargés sans redémarrage : {planning.targets(actions)}")
 
 
 def create(cluster: Cluster) -> Steps:
@@ -169,17 +185,13 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     """
     with steps.step("Vérifications"):
         preflight.check(cluster)
-        workstations.refuse_older(cluster)
-    if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
-        console.print(f"[yellow]⚠[/] .env : valeur par défaut pour {missing} (« invoke env »).")
-    image_build.take_running(cluster, steps)
-    image_build.build(cluster, steps)
-    image_build.send(cluster, steps)
+        applied.refuse_older(cluster)
+    have_images(cluster, steps)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
         # Another operator's machine, or an earlier version of this project.
         volumes.refuse_other_major(cluster)
     if pending := delivery.pending(cluster):
-        with steps.step("Configurations relues par HAProxy"):
+        with steps.step("Configurations validées par HAProxy"):
             validate.proxies(cluster, pending)
     old = moves.old_etcd(cluster)
     if old is not None and engine.names(
@@ -189,17 +201,28 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
             moves.move_peers(old, cluster)
     if may_stop:
         outage.renumber_networks(cluster, steps)
-    moves.filter_anew(cluster)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):
         others = [c for c in cluster.topology.readers if c.role is not Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
+        # Who joins must be let in before anything else can be seen to work.
+        reload.filters(cluster, _running(cluster) & {*cluster.topology.holders})
+
+
+def have_images(cluster: Cluster, steps: Steps) -> None:
+    """Take, build and send the images that are missing."""
+    image_build.take_running(cluster, steps)
+    image_build.build(cluster, steps)
+    image_build.send(cluster, steps)
 
 
 def install_postgres(cluster: Cluster, steps: Steps) -> None:
     """Deliver PostgreSQL's files once Patroni has accepted them; its validator asks etcd."""
-    with steps.step("Configurations relues par Patroni, et livrées"):
-        validate.patroni(cluster, delivery.pending(cluster))
+    with steps.step("Configurations validées par Patroni, et livrées"):
+        if pending := {*delivery.pending(cluster)} & {*cluster.pg}:
+            validate.patroni(cluster, pending)
+        else:
+            validate.settings(cluster)
         nodes = [c for c in cluster.topology.readers if c.role is Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), nodes)
 
@@ -218,7 +241,7 @@ def restart(cluster: Cluster, node: str) -> None:
     names = [
         name for name in cluster.topology.services(node) if name not in cluster.topology.holders
     ]
-    stop = f"--time={recreate.STOP_SECONDS}"
+    stop = f"--time={STOP_SECONDS}"
     engine.docker("restart", stop, *(cluster.topology.container(name) for name in names))
     wait_healthy(cluster)
 
@@ -228,20 +251,30 @@ def _before_patroni(topology: Topology) -> tuple[str, ...]:
     return tuple(c.name for c in topology.containers if c.role is not Role.PG)
 
 
-def start(cluster: Cluster, *services: str) -> None:
-    """Start some containers, and what they live in, as .env describes them."""
+def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None:
+    """Start some containers, and what they live in, as .env describes them; not ``spare``."""
+    if spare:
+        start_alone(cluster, [name for name in services if name not in spare])
+        return
     options = ("--detach", "--no-build", "--remove-orphans")
     compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
 
 
-def wait_primary(cluster: Cluster) -> None:
+def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
+    """Bring containers to their definition, those that are not there yet too, and no others."""
+    if names:
+        options = ("--detach", "--no-build", "--no-deps")
+        compose.run(cluster, "up", *options, *map(cluster.topology.service, names))
+
+
+def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     """Wait until a node serves as the primary."""
     patroni = Patroni(cluster)
 
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    wait_until(missing, "Primaire", PRIMARY_SECONDS, "« invoke status » dit pourquoi.")
+    wait_until(missing, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 
 def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
@@ -293,10 +326,10 @@ def wait_settled(cluster: Cluster) -> None:
     """Wait until a primary serves, both replicas follow and every entrance leads to them."""
     wait_primary(cluster)
     wait_replicas(cluster)
-    _wait_entrances(cluster)
+    wait_entrances(cluster)
 
 
-def _wait_entrances(cluster: Cluster) -> None:
+def wait_entrances(cluster: Cluster) -> None:
     """Wait until a row written through each R/W entrance reads back through each other."""
 
     def missing() -> str | None:
@@ -319,8 +352,8 @@ def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
     wait_until(missing, "Cluster sain", seconds, advice)
 
 
-def report(cluster: Cluster, steps: Steps) -> None:
+def report(cluster: Cluster, steps: Steps, health: Status | None = None) -> None:
     """Show members, roles and addresses, then how long everything took."""
-    console.print(show.cluster(status.observe(cluster)))
+    console.print(show.cluster(status.observe(cluster, health)))
     total = sum(seconds for _, seconds in steps.durations)
     console.print(f"Prêt en {total:.0f} s. Autorité des clients : build/pki/server/ca.crt")

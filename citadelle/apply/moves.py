@@ -2,15 +2,14 @@
 
 etcd keeps its members' peer addresses in its own data; a new ETCD_PEER_PORT must be told to the
 old quorum before the members restart on it (etcd operations guide, « Update advertise peer
-URLs »). The kernel keeps a pod's packet filter: who is expected there may change without a
-restart. Everything else follows from the delivered files.
+URLs »). Everything else follows from the delivered files.
 """
 
 from __future__ import annotations
 
 from citadelle import pki
-from citadelle.clients import engine, etcd
-from citadelle.deploy import compose, containers, render
+from citadelle.clients import etcd
+from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 
 
@@ -20,24 +19,6 @@ def _last(cluster: Cluster) -> dict[str, str]:
     ca = pki.fingerprint(cluster.home)
     same = (values.get("CLUSTER_NAME"), values.get("CA_FINGERPRINT")) == (cluster.name, ca)
     return values if same else {}
-
-
-def filter_anew(cluster: Cluster) -> None:
-    """Load the pods' packet filters where they run, if any has changed since the last `up`.
-
-    Each at once or not at all (nft): no packet passes unseen. Before they are delivered and
-    remembered, so that what interrupts it is made good by the next `up`.
-    """
-    last, topology = _last(cluster), cluster.topology
-    wanted = compose.remembered(topology, pki.authorities(cluster.home))[compose.FILTERS]
-    if last.get(compose.FILTERS, wanted) == wanted:
-        return
-    running = containers.health(cluster)
-    for container in topology.containers:
-        if container.name in topology.holders and running[container.name] == "healthy":
-            text = render.files(topology, container, "")[compose.FILTER]
-            name = topology.container(container.name)
-            engine.execute(name, "nft", "--file", "-", stdin=text.encode())
 
 
 def old_etcd(cluster: Cluster) -> Cluster | None:

@@ -8,19 +8,28 @@ turns, and one that fails while its pool is empty is an error for the client tha
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
-from citadelle.apply import pause
+import httpx
+
+from citadelle.apply import lifecycle, pause, switchover
+from citadelle.apply.actions import Action, Kind
+from citadelle.apply.drain import HELD_SECONDS, Wait
+from citadelle.apply.lifecycle import STOP_SECONDS
 from citadelle.apply.pause import PAUSE_SECONDS, Pause
-from citadelle.apply.recreate import apply, renew
+from citadelle.apply.rollout import serving
+from citadelle.apply.transactions import Patience
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps, console, plain, wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Order
+from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 
 # How long clients may take to leave a pooler by themselves, in seconds (`--drain`).
@@ -33,6 +42,8 @@ DRAIN_SECONDS = 30
 IDLE_SECONDS = (0.5, 0.005, 0.001)
 # A replica that has just restarted catches up before HAProxy counts it in, in seconds.
 READER_SECONDS = 120.0
+# A replica replays what it missed; what pooled clients may wait for a primary that restarts.
+BACK_SECONDS, RESTART_SECONDS = 240, 30
 # A primary and its only replica.
 ONE_READER = 2
 # PgBouncer looks at idle clients three times per second (full_maint_period in its janitor.c).
@@ -44,40 +55,96 @@ class Roll:
     """What every step works on; ``notes`` are what clients may have noticed, in French."""
 
     cluster: Cluster
-    steps: Steps
+    steps: Steps = field(default_factory=Steps)
     drain_seconds: float = DRAIN_SECONDS
+    patience: Patience = field(default_factory=Patience)
     notes: list[str] = field(default_factory=list)
-
-    def renew(self, *names: str) -> None:
-        """Replace or restart some containers of one node."""
-        renew(self.cluster, names)
 
     def note(self, held: Pause) -> None:
         """Keep what clients may have noticed of a pause."""
         if problem := held.problem():
             self.notes.append(problem)
 
+    def show(self) -> None:
+        """Print the total and what clients may have noticed."""
+        total = sum(seconds for _, seconds in self.steps.durations)
+        console.print(f"Tous les nœuds demandés sont passés, en {total:.0f} s.")
+        for note in self.notes:
+            console.print(f"[yellow]![/] {plain(note)}")
 
-def restart(roll: Roll, name: str) -> None:
-    """Restart or replace one node; it may still be coming back on return."""
-    topology = roll.cluster.topology
-    if name in (*topology.etcd, *topology.backup, *topology.watch):
-        # A member that stops hands its leadership over by itself; archives wait for the repository.
-        with roll.steps.step(f"{name} : redémarrage"):
-            roll.renew(*topology.services(name))
-    elif name in topology.pg:
-        _pod(roll, name)
-    elif name in topology.haproxy:
-        _balancer(roll, name)
+    def wait_back(self, title: str) -> None:
+        """Wait until the cluster is healthy again."""
+        with self.steps.step(title):
+            lifecycle.wait_healthy(self.cluster, BACK_SECONDS)
+
+
+def restart(roll: Roll, action: Action) -> None:
+    """Restart or replace containers of one node; they may still be coming back on return."""
+    topology, node = roll.cluster.topology, action.target
+    if not serving(topology, node) & {*action.containers}:
+        with roll.steps.step(f"{', '.join(action.containers)} : redémarrage"):
+            _renew(roll, action, action.containers)
+    elif node in topology.pg:
+        _pod(roll, action)
+    elif node in topology.haproxy:
+        _balancer(roll, action)
+    elif node in topology.pgbouncer:
+        _pooler(roll, action)
     else:
-        _pooler(roll, name)
+        # A member that stops hands its leadership over by itself; archives wait for the repository.
+        with roll.steps.step(f"{node} : redémarrage"):
+            _renew(roll, action, topology.services(node))
 
 
-def _pod(roll: Roll, node: str) -> None:
-    """A replica's pod, without readers behind it; a primary hands over first."""
-    topology, steps = roll.cluster.topology, roll.steps
-    if Patroni(roll.cluster).leader() == node:
-        raise CitadelleError(f"{node} est le primaire : une bascule d'abord.")
+def _renew(roll: Roll, action: Action, names: Sequence[str]) -> None:
+    """Have these run as they are defined now, and the action's among them as new processes."""
+    topology = roll.cluster.topology
+    containers = [topology.container(name) for name in names]
+
+    def started() -> list[str]:
+        return [one["State"]["StartedAt"] for one in engine.inspect("container", *containers)]
+
+    before = after = started()
+    if action.kind is Kind.REPLACE:
+        lifecycle.start_alone(roll.cluster, names)
+        after = started()
+    # Restarting a holder would take the network from those that live in it.
+    wanted = {*action.containers} - {*topology.holders}
+    rows = zip(names, containers, before, after, strict=True)
+    if left := [container for name, container, was, now in rows if name in wanted and was == now]:
+        engine.docker("restart", "-t", str(STOP_SECONDS), *left, seconds=compose.SECONDS)
+
+
+def primary(roll: Roll, node: str) -> None:
+    """Restart the primary's PostgreSQL in place, while pooled clients wait; it keeps its lock."""
+    cluster, patroni, balancers = roll.cluster, Patroni(roll.cluster), Routing(roll.cluster)
+
+    def pending() -> str | None:
+        return None if patroni.state(node).get("pending_restart") else "pas encore lus par Patroni"
+
+    wait_until(pending, "Nouveaux paramètres", 3 * cluster.settings.patroni_ttl)
+    ready = partial(switchover.checkpoint, cluster.topology, [node])
+    wait = Wait(roll.patience, direct=True, prepare=ready)
+    with (
+        pause.paused(cluster, roll.steps, seconds=RESTART_SECONDS, wait=wait) as held,
+        roll.steps.step(f"{node} : redémarrage de PostgreSQL sur place"),
+    ):
+        # Without a timeout of its own, primary_start_timeout would give the lock up at once.
+        body = {"role": "primary", "timeout": BACK_SECONDS}
+        try:
+            options = {"body": body, "auth": patroni.auth, "seconds": BACK_SECONDS}
+            answer = patroni.request(node, "POST", "/restart", **options)
+        except httpx.HTTPError as error:
+            raise CitadelleError(f"Patroni ne répond plus ({error}).") from None
+        if answer.is_error:
+            raise CitadelleError(f"Patroni refuse : {answer.status_code} {answer.text.strip()}")
+        _wait_settled(roll, balancers, node, held)
+    roll.note(held)
+
+
+def _pod(roll: Roll, action: Action) -> None:
+    """A replica's pod, without readers behind it."""
+    topology, steps, node = roll.cluster.topology, roll.steps, action.target
     network, database, gateway, *beside = topology.services(node)
     with steps.step(f"{node} : point de contrôle"):
         postgres.checkpoint(topology, node)
@@ -85,14 +152,14 @@ def _pod(roll: Roll, node: str) -> None:
     _leave_reads(roll, node, topology.container(gateway))
     try:
         with steps.step(f"{node} : PostgreSQL"):
-            roll.renew(network, database, *beside)
+            _renew(roll, action, (network, database, *beside))
         # Last: the load balancers only come back to a replica that has restarted already.
         with steps.step(f"{node} : passerelle"):
-            roll.renew(network, gateway)
+            lifecycle.start_alone(roll.cluster, (network, gateway))
     except BaseException:
         # The engine revives no gateway that was stopped: a new primary would be out of reach.
         with suppress(CitadelleError):
-            apply(roll.cluster, topology.services(node))
+            lifecycle.start_alone(roll.cluster, topology.services(node))
         raise
 
 
@@ -118,12 +185,15 @@ def _wait_other_reader(roll: Roll, node: str) -> None:
 
 def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
     """Stop the gateway, and hold readers until both load balancers have noticed."""
-    balancers = Routing(roll.cluster)
+    balancers, wait = Routing(roll.cluster), Wait(roll.patience)
     try:
         with (
-            pause.paused(roll.cluster, roll.steps, lambda d: d.read_only) as held,
+            pause.paused(roll.cluster, roll.steps, lambda d: d.read_only, wait=wait) as held,
             roll.steps.step(f"{node} : plus de lectures"),
         ):
+            # The wait may have been long.
+            if Patroni(roll.cluster).leader() == node:
+                raise CitadelleError(f"{node} vient de devenir le primaire.")
             engine.docker("stop", gateway)
             wait_until(
                 lambda: haproxy.reads_from(balancers.routes(), node),
@@ -139,17 +209,17 @@ def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
     roll.note(held)
 
 
-def _balancer(roll: Roll, node: str) -> None:
+def _balancer(roll: Roll, action: Action) -> None:
     """A load balancer, between two transactions of every client."""
-    balancers = Routing(roll.cluster)
+    balancers, node = Routing(roll.cluster), action.target
     leader = Patroni(roll.cluster).leader() or ""
     if wrong := haproxy.unsettled(balancers.routes(), leader):
         raise CitadelleError(f"{wrong} : pas le moment.")
     with (
-        pause.paused(roll.cluster, roll.steps) as held,
+        pause.paused(roll.cluster, roll.steps, wait=Wait(roll.patience)) as held,
         roll.steps.step(f"{node} : redémarrage"),
     ):
-        roll.renew(node)
+        _renew(roll, action, [node])
         _wait_settled(roll, balancers, leader, held)
     roll.note(held)
 
@@ -167,18 +237,18 @@ def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> N
         roll.notes.append(f"{error} Les clients n'ont pas attendu : ils ont pu voir des erreurs.")
 
 
-def _pooler(roll: Roll, node: str) -> None:
+def _pooler(roll: Roll, action: Action) -> None:
     """A pooler, once its clients have left for the other one.
 
     PostgreSQL's protocol has no way to send a client elsewhere: `max_lifetime` of an
     application's pool below the drain makes it leave by itself. Who does not is closed while
     idle; who never is, between two transactions.
     """
-    topology = roll.cluster.topology
+    topology, node = roll.cluster.topology, action.target
     with ExitStack() as stack:
         with roll.steps.step(f"{node} : départ des clients"):
             # All before SHUTDOWN, which closes the port to new connections. An open console
-            # keeps the process alive until `renew`.
+            # keeps the process alive until it is restarted.
             console = stack.enter_context(pgbouncer.opened(roll.cluster, node))
             waiting = [
                 Order(
@@ -193,12 +263,12 @@ def _pooler(roll: Roll, node: str) -> None:
                 left = _drain(roll, node, console)
             except BaseException:
                 # Its port stays closed to new clients until a restart, and no check sees it.
-                roll.renew(*topology.services(node))
+                _renew(roll, action, topology.services(node))
                 raise
         with roll.steps.step(f"{node} : redémarrage"):
             if left:
                 _cut(roll, node, left, waiting)
-            roll.renew(*topology.services(node))
+            _renew(roll, action, topology.services(node))
 
 
 def _drain(roll: Roll, node: str, console: Connection) -> int:
@@ -233,6 +303,9 @@ def _wait_gone(console: Connection, seconds: float) -> int:
 
 def _cut(roll: Roll, node: str, left: int, waiting: list[Order]) -> None:
     """Let transactions end before connections are closed; say what clients will see."""
-    late = pgbouncer.give(waiting, PAUSE_SECONDS)
+    patience = roll.patience
+    most = patience.wait if patience.terminate_after is None else patience.terminate_after
+    # Only this pooler's last clients wait meanwhile, and for less than query_wait_timeout.
+    late = pgbouncer.give(waiting, max(PAUSE_SECONDS, min(most, HELD_SECONDS)))
     how = "peut-être dans une transaction" if late else "entre deux transactions"
     roll.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

@@ -1,4 +1,4 @@
-"""What `up` cannot change while the cluster serves, as after an upgrade: networks and images."""
+"""What Docker cannot change under running containers: the subnets of their networks."""
 
 from __future__ import annotations
 
@@ -6,27 +6,10 @@ from typing import Any
 
 from citadelle.apply import removal
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import containers, images
 from citadelle.model.cluster import Cluster
-
-
-def announce(cluster: Cluster) -> None:
-    """Warn that the service will be interrupted, before images are built or anything is changed."""
-    found = containers.look(cluster)[0]
-    running = [found[n] for n in cluster.pg if n in found and found[n]["State"]["Running"]]
-    if not running:
-        return
-    wanted = images.name(cluster.topology, "pg", images.latest_edition(cluster.topology))
-    if _renumbered(cluster):
-        reason = "les réseaux changent, tout le cluster sera arrêté puis relancé"
-    elif any(container["Config"]["Image"] != wanted for container in running):
-        reason = "les images changent, PostgreSQL redémarrera (nœud par nœud : « invoke roll »)"
-    else:
-        return
-    console.print(f"[yellow]⚠[/] Coupure du service à venir : {reason}. Les données restent.")
 
 
 def renumber_networks(cluster: Cluster, steps: Steps) -> None:

@@ -15,6 +15,8 @@ from dataclasses import dataclass, field
 import psycopg
 
 from citadelle.apply import deadman
+from citadelle.apply.drain import Drain, Wait
+from citadelle.apply.transactions import Transaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, wait_until
@@ -30,6 +32,9 @@ QUIET_SECONDS = 2.0
 QUIET_POLL_SECONDS = 0.002
 # Kept for RESUME itself, before the timers of the containers do it.
 MARGIN_SECONDS = 1.0
+# Between two renewals of the timers; and for an order to reach its pooler.
+RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
+DEFAULT_WAIT = Wait()
 
 
 @dataclass
@@ -45,6 +50,8 @@ class Pause:
     expired: list[Database] = field(default_factory=list)
     # Poolers that did not take RESUME: their own timers give it.
     unreached: set[str] = field(default_factory=set)
+    # The long transactions that were ended to get here.
+    terminated: list[Transaction] = field(default_factory=list)
 
     def resume(self, wanted: Callable[[Database], bool] = lambda _: True) -> None:
         """Let the clients of some databases, or of all that are left, go on."""
@@ -86,38 +93,96 @@ def paused(
     steps: Steps,
     wanted: Callable[[Database], bool] = lambda _: True,
     seconds: int = deadman.TIMER_SECONDS,
+    wait: Wait = DEFAULT_WAIT,
 ) -> Iterator[Pause]:
     """Hold the clients of every pooler (of the wanted databases) during the block, so long at most.
 
+    Long transactions are waited for first, while the other clients go on.
+
     Raises:
         CitadelleError: before anything is held when a pooler does not answer or is paused
-            already, and with everything resumed when a transaction lasts too long.
+            already, and with everything resumed when a transaction outlasts the wait.
     """
     with ExitStack() as stack:
         with steps.step("Consoles et garde des PgBouncer"):
+            deadman.wait_ended(cluster.topology)
             consoles = stack.enter_context(pgbouncer.consoles(cluster))
             databases = [d for d in found(cluster.topology, consoles) if wanted(d)]
-            waiting = [
-                Order(
-                    d,
-                    f"PAUSE {d.name}",
-                    stack.enter_context(pgbouncer.opened(cluster, d.pooler)),
-                )
-                for d in databases
-            ]
-            deadline = time.monotonic() + seconds - MARGIN_SECONDS
             switch = deadman.arm(cluster.topology, databases, seconds)
             if seconds > deadman.TIMER_SECONDS:
                 stack.enter_context(_patient(consoles.values(), seconds))
-        pause = Pause(consoles, deadline, seconds)
+        pause = Pause(consoles, 0.0, seconds)
+        holder = _Holder(cluster, pause, databases, switch)
         try:
-            with steps.step("PAUSE des PgBouncer"):
-                _hold(pause, waiting)
+            with steps.step("Fin des transactions longues, PAUSE des PgBouncer"):
+                holder.hold(Drain(cluster, holder, wait))
             yield pause
         finally:
             # In this order: where RESUME fails, the timers stay.
             pause.resume()
             switch.disarm(pause.unreached)
+
+
+@dataclass
+class _Holder:
+    """What gives the orders of one pause, and keeps its timers from ending meanwhile."""
+
+    cluster: Cluster
+    pause: Pause
+    databases: Sequence[Database]
+    switch: deadman.Switch
+    renewed: float = field(default_factory=time.monotonic)
+
+    @property
+    def consoles(self) -> dict[str, Connection]:
+        return self.pause.consoles
+
+    def hold(self, drain: Drain) -> None:
+        """Pause everything or nothing; again while a transaction begins just too early."""
+        while True:
+            with self._orders(self.databases) as orders:
+                self.pause.terminated += drain.wait()
+                self.keep_alive(0)
+                self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS
+                if not (missed := self._give(orders, PAUSE_SECONDS)):
+                    return
+            if drain.expired() or any(order.error for order in missed):
+                reasons = {order.error or f"plus de {PAUSE_SECONDS:.0f} s" for order in missed}
+                raise CitadelleError(
+                    f"PAUSE impossible sur {pgbouncer.names(o.database for o in missed)} "
+                    f"({', '.join(sorted(reasons))}) : une transaction dure. Rien n'a été changé, "
+                    "les clients continuent. Voir --wait et --terminate-after."
+                )
+            self.pause.resume()
+            drain.again()
+
+    def begin(self, name: str) -> None:
+        """Pause one database, without waiting for its transactions."""
+        with self._orders([d for d in self.databases if d.name == name]) as orders:
+            self._give(orders, SENT_SECONDS)
+
+    def release(self, name: str) -> None:
+        """Resume one database."""
+        self.pause.resume(lambda database: database.name == name)
+
+    def keep_alive(self, after: float = RENEW_SECONDS) -> None:
+        """Start the timers over, if they have counted for so long."""
+        if (now := time.monotonic()) - self.renewed >= after:
+            self.switch.renew()
+            self.renewed = now
+
+    @contextmanager
+    def _orders(self, databases: Sequence[Database]) -> Iterator[list[Order]]:
+        with ExitStack() as stack:
+            opened = (pgbouncer.opened(self.cluster, d.pooler) for d in databases)
+            pairs = zip(databases, map(stack.enter_context, opened), strict=True)
+            yield [Order(d, f"PAUSE {d.name}", connection) for d, connection in pairs]
+
+    def _give(self, orders: Sequence[Order], seconds: float) -> list[Order]:
+        _quiet(self.consoles)
+        # Noted before the order is sent: from then on, the end of the block resumes it.
+        self.pause.held = {o.database: time.monotonic() for o in orders} | self.pause.held
+        return pgbouncer.give(orders, seconds, self.consoles.values())
 
 
 @contextmanager
@@ -144,22 +209,6 @@ def found(topology: Topology, consoles: dict[str, Connection]) -> list[Database]
             "demandez à qui l'a posée."
         )
     return databases
-
-
-def _hold(pause: Pause, waiting: Sequence[Order]) -> None:
-    """Pause everything or nothing."""
-    _quiet(pause.consoles)
-    start = time.monotonic()
-    # Noted before the order is sent: from then on, the end of the block resumes it.
-    pause.held = {order.database: start for order in waiting}
-    missed = pgbouncer.give(waiting, PAUSE_SECONDS, pause.consoles.values())
-    if missed:
-        reasons = {order.error or f"plus de {PAUSE_SECONDS:.0f} s" for order in missed}
-        raise CitadelleError(
-            f"PAUSE impossible sur {pgbouncer.names(o.database for o in missed)} "
-            f"({', '.join(sorted(reasons))}) : une transaction dure. Rien n'a été changé, les "
-            "clients continuent. Voir pg_stat_activity (« invoke psql --path superuser »)."
-        )
 
 
 def _quiet(consoles: dict[str, Connection]) -> None:

@@ -1,66 +1,193 @@
-"""What a running component reads again without a restart: who may enter, and into which databases.
-
-``delivery.RELOADED`` names the files: a change of these alone replaces no container.
-"""
+"""Reloads: each component is told to read its files again, then asked what it has."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from functools import partial
 
+from citadelle.apply import applied, deadman, desired, listeners, observed, parameters
+from citadelle.apply.actions import Action
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import pgbouncer, postgres
-from citadelle.deploy import render
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, haproxy, pgbouncer, postgres
+from citadelle.clients.prometheus import Prometheus
+from citadelle.deploy import containers, delivery, reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Container, Role
-from citadelle.model.topology import Topology
 
+AT_ONCE = 4
+# Patroni takes a signal between two rounds, of PATRONI_LOOP_WAIT seconds at most.
+SECONDS, POLL_SECONDS = 120, 0.1
+PLACE = "/etc/citadelle"
 # A database of PgBouncer's: its port at HAProxy, and the connections that it may open.
 DATABASE = re.compile(
     r"^(\w+) = .*?\bport=(\d+) .*?\bpool_size=(\d+) max_db_connections=(\d+)", re.MULTILINE
 )
-# What PostgreSQL would not take, as it sees the file (manual, 52.10).
+# What PostgreSQL would not take, as it sees its files (manual, 52.7 and 52.10).
 ERRORS = """
-SELECT line_number || ' : ' || error FROM pg_hba_file_rules WHERE error IS NOT NULL;
+SELECT 'pg_hba.conf, ligne ' || line_number || ' : ' || error FROM pg_hba_file_rules
+WHERE error IS NOT NULL
+UNION ALL SELECT coalesce(name, sourcefile) || ' : ' || error FROM pg_file_settings
+WHERE error IS NOT NULL AND NOT EXISTS
+  (SELECT FROM pg_settings s WHERE lower(s.name) = lower(pg_file_settings.name)
+   AND context = 'postmaster');
 """
-# `change` is when the delivery wrote the file. Rules are read by the postmaster soon afterwards.
-RELOAD = """
-SELECT pg_reload_conf() FROM pg_stat_file(current_setting('hba_file')) AS file
-WHERE file.change > pg_conf_load_time();
+RELOAD = "SELECT clock_timestamp(), pg_reload_conf();"
+# The key goes from the file to the socket: printf is the shell's own, and in no command line.
+SET_CERTIFICATE = f"""
+for file; do
+  printf 'set ssl cert %s <<\\n%s\\n\\n' "$file" "$(cat "$file")" | socat - {haproxy.ADMIN_SOCKET}
+  echo "commit ssl cert $file" | socat -t 10 - {haproxy.ADMIN_SOCKET}
+done
 """
 
 
-def poolers(cluster: Cluster) -> list[str]:
-    """Make the poolers that serve other databases than they should read theirs again.
-
-    Not one whose port is closed: `status` says what to do about it.
-    """
-    known = (c for c in cluster.topology.containers if c.role is Role.PGBOUNCER)
-    open_ = [c for c in known if pgbouncer.listens(cluster.topology, c.name)]
-    return [container.name for container in open_ if _read_again(cluster, container)]
-
-
-def _read_again(cluster: Cluster, pooler: Container) -> bool:
-    text = render.files(cluster.topology, pooler, "")["databases.ini"]
-    wanted = {name: tuple(rest) for name, *rest in DATABASE.findall(text)}
-    with pgbouncer.opened(cluster, pooler.name) as console:
-        if pgbouncer.served(console) == wanted:
-            return False
-        pgbouncer.read_again(console)
-        return True
-
-
-def pg_hba(topology: Topology, nodes: Sequence[str]) -> list[str]:
-    """Make running nodes read their pg_hba.conf again if it is newer; return those that do.
+def run(cluster: Cluster, actions: Sequence[Action]) -> None:
+    """Reload some containers at once, and write down what they were seen to have taken.
 
     Raises:
-        CitadelleError: when PostgreSQL would refuse a line; the rules in force stay.
+        CitadelleError: for the first that refused a file or kept the old one; the others are done.
     """
-    for node in nodes:
-        if wrong := postgres.run_sql(topology, node, ERRORS).strip():
+    known = {container.name: container for container in cluster.topology.containers}
+    there = delivery.listing(cluster, containers.look(cluster)[0])
+    # A pod's filter first: it may keep out who checks the others.
+    first = [one for one in actions if one.target in cluster.topology.holders]
+    done: dict[str, float] = {}
+
+    def one(action: Action) -> None:
+        container = known[action.target]
+        if reload := RELOADS.get(container.role):
+            reload(cluster, container, action.files)
+        if any(map(reloadable.is_leaf, action.files)):
+            missing = partial(listeners.outdated, cluster, container)
+            advice = f"Voir « invoke logs --node {container.name} », puis relancez."
+            wait_until(missing, "Nouveau certificat", SECONDS, advice, poll=POLL_SECONDS)
+        files = there[container.name]
+        done.update({f"{container.name}/{path}": files[path].ctime for path in action.files})
+
+    try:
+        for batch in (first, [action for action in actions if action not in first]):
+            with ThreadPoolExecutor(AT_ONCE) as pool:
+                list(pool.map(one, batch))
+    finally:
+        applied.note_reloaded(cluster, done)
+
+
+def wait_shared(cluster: Cluster) -> None:
+    """Wait until each Patroni has reloaded what it can of the shared configuration."""
+    wanted = desired.of(cluster)
+
+    def missing() -> str | None:
+        late = (n for n in cluster.pg if parameters.awaited(wanted, observed.server(cluster, n)))
+        return ", ".join(late) or None
+
+    wait_until(missing, "Paramètres partagés", SECONDS)
+
+
+def _postgresql(cluster: Cluster, container: Container, files: Collection[str]) -> None:
+    if "tls/rest-server.crt" in files:
+        hang_up(cluster, container)
+    ask = partial(postgres.run_sql, cluster.topology, container.name)
+    if wrong := ask(ERRORS).strip():
+        raise CitadelleError(
+            f"{container.name} : {wrong}. Ce qui est en vigueur reste, mais PostgreSQL ne "
+            "redémarrerait pas : corrigez .env (PG_HBA_EXTRA, PG_SETTINGS), puis « invoke up »."
+        )
+    asked = ask(RELOAD).partition("|")[0]
+
+    def missing() -> str | None:
+        loaded = ask(f"SELECT pg_conf_load_time() >= '{asked}';").strip() == "t"
+        return None if loaded else "pas encore relue"
+
+    wait_until(missing, f"Configuration de {container.name}", SECONDS, poll=POLL_SECONDS)
+
+
+def hang_up(cluster: Cluster, container: Container, _files: Collection[str] = ()) -> None:
+    """Send SIGHUP to a container's first process."""
+    # Not by `docker kill`: to the engine, any signal means that the container is to stay down.
+    engine.execute(cluster.topology.container(container.name), "sh", "-c", "kill -HUP 1")
+
+
+def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> None:
+    """By the runtime API: a new process would end the sessions of the old one."""
+    paths = [f"{PLACE}/{path}" for path in files]
+    name = cluster.topology.container(container.name)
+    said = engine.execute(name, "sh", "-c", SET_CERTIFICATE, "sh", *paths)
+    if said.count("Success!") != len(paths):
+        raise CitadelleError(
+            f"{container.name} refuse ses certificats ({' '.join(said.split())}) : "
+            f"« invoke roll --node {container.node} » le redémarre avec eux."
+        )
+
+
+def order_pooler(cluster: Cluster, pooler: str) -> None:
+    """Have a pooler read its files again, by its own socket: no password is needed there."""
+    port = f"--port={cluster.settings.pgbouncer_port}"
+    way = ("psql", f"--host={deadman.DIRECTORY}", port, "--username=pgbouncer", "--no-password")
+    order = ("--no-psqlrc", "--quiet", "--command=RELOAD", pgbouncer.CONSOLE)
+    engine.execute(cluster.topology.container(pooler), *way, *order)
+
+
+def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
+    order_pooler(cluster, container.name)
+    text = render.files(cluster.topology, container, "")["databases.ini"]
+    wanted = {name: tuple(rest) for name, *rest in DATABASE.findall(text)}
+    with pgbouncer.opened(cluster, container.name) as connection:
+        if pgbouncer.served(connection) != wanted:
             raise CitadelleError(
-                f"pg_hba.conf de {node}, ligne {wrong}. Les règles en vigueur restent, mais "
-                "PostgreSQL ne redémarrerait pas : corrigez PG_HBA_EXTRA dans .env, puis "
-                "« invoke up »."
+                f"{container.name} n'a pas pris databases.ini : « invoke logs --node "
+                f"{container.name} » dit pourquoi."
             )
-    return [node for node in nodes if postgres.run_sql(topology, node, RELOAD).strip() == "t"]
+
+
+def filters(cluster: Cluster, holders: Collection[str]) -> None:
+    """Load the packet filters of some pods, each at once or not at all: no packet passes unseen."""
+
+    def load(name: str) -> None:
+        path = f"{PLACE}/{reloadable.FILTER}"
+        engine.execute(cluster.topology.container(name), "nft", "--file", path)
+
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        list(pool.map(load, holders))
+
+
+def _filter(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
+    filters(cluster, [container.name])
+
+
+def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) -> None:
+    if reloadable.EXPIRY_RULES not in files:
+        return
+    name, prometheus = cluster.topology.container(container.name), Prometheus(cluster)
+    written = int(engine.execute(name, "stat", "--format=%Z", f"{PLACE}/{reloadable.EXPIRY_RULES}"))
+
+    def state() -> dict[str, str] | None:
+        answer = prometheus.ask("/api/v1/status/runtimeinfo")
+        return None if answer.is_error else answer.json()["data"]
+
+    def missing() -> str | None:
+        said = state()
+        loaded = said and datetime.fromisoformat(said["lastConfigTime"]).timestamp() >= written
+        return None if said and loaded and said["reloadConfigSuccess"] else "anciennes règles"
+
+    # One that is still starting would die of the signal.
+    wait_until(lambda: None if state() else "démarre", container.name, SECONDS, poll=POLL_SECONDS)
+    hang_up(cluster, container)
+    wait_until(missing, f"Règles de {container.name}", SECONDS, poll=POLL_SECONDS)
+
+
+# The other roles read their certificates for each connection.
+RELOADS: dict[Role, Callable[[Cluster, Container, Collection[str]], None]] = {
+    Role.PG: _postgresql,
+    Role.GATEWAY: _haproxy,
+    Role.HAPROXY: _haproxy,
+    Role.PGBOUNCER: _pooler,
+    Role.HOLDER: _filter,
+    Role.GUARD: _filter,
+    Role.AGENT: hang_up,
+    Role.BACKUP: hang_up,
+    Role.WATCH: _prometheus,
+}

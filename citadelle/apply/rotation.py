@@ -5,18 +5,17 @@ Interrupted, the same command goes on from what lies on disk.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 import httpx
 
 from citadelle import pki
-from citadelle.apply import deadman, lifecycle, pause, roll
-from citadelle.apply.node_restart import DRAIN_SECONDS
+from citadelle.apply import applied, lifecycle, pause, planning, reload
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
-from citadelle.clients import engine, etcd_users, pgbouncer, postgres
+from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, delivery, images
@@ -44,6 +43,8 @@ PASSWORDS = tuple(
 RELOAD_SECONDS = 120
 # Files travel to each machine meanwhile: more than a switchover takes.
 PAUSE_SECONDS = 30
+# Brings the cluster to what lies on disk, node by node.
+Apply = Callable[[Cluster], object]
 ADVANCE = {
     Stage.ALONE: overlap.announce,
     Stage.ANNOUNCED: overlap.hand_over,
@@ -51,9 +52,7 @@ ADVANCE = {
 }
 
 
-def authorities(
-    cluster: Cluster, planes: Collection[str], drain_seconds: float = DRAIN_SECONDS
-) -> None:
+def authorities(cluster: Cluster, planes: Collection[str], apply: Apply) -> None:
     """Replace the authorities of these planes.
 
     All steps of a plane that components alone know; of the others one, for who is outside must
@@ -63,18 +62,18 @@ def authorities(
         overlap.finish(cluster, plane)
     # What an interruption left: no step before everybody has the last one. It may only now be
     # there: who is outside has not been given it.
-    if delivery.pending(cluster):
-        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+    if planning.make(cluster).actions:
+        apply(cluster)
         planes = [plane for plane in planes if plane not in OUTSIDE]
-    _advance(cluster, planes, drain_seconds)
+    _advance(cluster, planes, apply)
 
 
-def _advance(cluster: Cluster, planes: Collection[str], drain_seconds: float) -> None:
+def _advance(cluster: Cluster, planes: Collection[str], apply: Apply) -> None:
     """Take each plane a step further, and those inside the cluster to the end."""
     while planes:
         for plane in planes:
             ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
-        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+        apply(cluster)
         planes = [
             plane
             for plane in planes
@@ -82,40 +81,40 @@ def _advance(cluster: Cluster, planes: Collection[str], drain_seconds: float) ->
         ]
 
 
-def everything(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+def everything(cluster: Cluster, apply: Apply) -> None:
     """Replace all that the cluster alone knows, and every certificate, in three rolls.
 
     The first one brings the new passwords, the new certificates and the new authorities at once:
     nodes with and without them work together.
     """
-    _change_passwords(cluster, drain_seconds)
+    _change_passwords(cluster, apply)
     cluster = Cluster.load(cluster.home)
     planes = [plane for plane in PLANES if plane not in OUTSIDE]
     for plane in planes:
         overlap.finish(cluster, plane)
     pki.renew(cluster)
-    _advance(cluster, planes, drain_seconds)
+    _advance(cluster, planes, apply)
 
 
-def certificates(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+def certificates(cluster: Cluster, apply: Apply) -> None:
     """Issue every certificate anew, with another key."""
     pki.renew(cluster)
-    roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+    apply(cluster)
 
 
-def passwords(cluster: Cluster, drain_seconds: float = DRAIN_SECONDS) -> None:
+def passwords(cluster: Cluster, apply: Apply) -> None:
     """Give every internal password another value; pooled clients wait for a second or two."""
-    _change_passwords(cluster, drain_seconds)
-    # What runs has read its files already; but `up` would restart all of it at once.
-    roll.run(Cluster.load(cluster.home), drain_seconds=drain_seconds, changed=True)
+    _change_passwords(cluster, apply)
+    # Patroni's neighbours in its container read the passwords at their start.
+    apply(Cluster.load(cluster.home))
 
 
-def _change_passwords(cluster: Cluster, drain_seconds: float) -> None:
+def _change_passwords(cluster: Cluster, apply: Apply) -> None:
     """Have everybody use the new ones; some still remember the old file.
 
     From etcd's on, `up` would end it too, with a cut: .env has the new ones.
     """
-    old, new = _renewed(cluster, drain_seconds)
+    old, new = _renewed(cluster, apply)
     steps, image = Steps(), images.name(new.topology, "pod")
     poolers = [c for c in new.topology.readers if c.role is Role.PGBOUNCER]
     with steps.step("etcd"):
@@ -124,6 +123,7 @@ def _change_passwords(cluster: Cluster, drain_seconds: float) -> None:
         etcd_users.change_root(new, old.settings.etcd_root_password)
         etcd_users.ensure_auth(new)
         compose.write(new)
+        applied.record(new)
     with steps.step("Patroni"):
         _reload_patroni(new)
         # Whoever replicates has the new ones from now on.
@@ -145,12 +145,12 @@ def _change_passwords(cluster: Cluster, drain_seconds: float) -> None:
     new.home.rotation.unlink()
 
 
-def _renewed(cluster: Cluster, drain_seconds: float) -> tuple[Cluster, Cluster]:
+def _renewed(cluster: Cluster, apply: Apply) -> tuple[Cluster, Cluster]:
     """Return the cluster with the old passwords, which are kept meanwhile, and with new ones."""
     kept = cluster.home.rotation
     if not kept.exists():
         # Nothing else may be pending: it would be delivered too.
-        roll.run(cluster, drain_seconds=drain_seconds, changed=True)
+        apply(cluster)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
         files.replace(kept, compose.env_file(known).encode(), 0o600)
     before, cluster = compose.read_env(kept), Cluster.load(cluster.home)
@@ -163,9 +163,9 @@ def _renewed(cluster: Cluster, drain_seconds: float) -> tuple[Cluster, Cluster]:
 def _reload_patroni(new: Cluster) -> None:
     """Have Patroni read its file again, and wait until each knows the new password of its API."""
     patroni = Patroni(new)
-    for node in new.pg:
-        # Not by `docker kill`: to the engine, any signal means that the container is to stay down.
-        engine.execute(new.topology.container(node), "sh", "-c", "kill -HUP 1")
+    for container in new.topology.containers:
+        if container.role is Role.PG:
+            reload.hang_up(new, container)
 
     def missing() -> str | None:
         return ", ".join(node for node in new.pg if not _obeys(patroni, node)) or None
@@ -188,12 +188,8 @@ def _change_roles(new: Cluster, prefixes: Sequence[str]) -> None:
 
 
 def _reload_poolers(cluster: Cluster) -> None:
-    """Have each read its files again, by its own socket: the account there needs no password."""
-    port = f"--port={cluster.settings.pgbouncer_port}"
-    order = ("--no-psqlrc", "--quiet", "--command=RELOAD", pgbouncer.CONSOLE)
-    way = ("psql", f"--host={deadman.DIRECTORY}", port, "--username=pgbouncer", "--no-password")
     for pooler in cluster.pgbouncer:
-        engine.execute(cluster.topology.container(pooler), *way, *order)
+        reload.order_pooler(cluster, pooler)
 
 
 def _opens(cluster: Cluster, pooler: str) -> bool:

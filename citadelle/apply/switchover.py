@@ -1,14 +1,14 @@
 """A planned switchover that no pooled client notices: they wait a moment, nothing fails.
 
-Checks, checkpoints (so that stopping and promoting are quick), PAUSE, Patroni's switchover,
-both load balancers on the new primary, RESUME. Only a synchronous standby is promoted: it has
-every acknowledged write.
+Checks, the end of long transactions, checkpoints (so that stopping and promoting are quick), PAUSE,
+Patroni's switchover, both load balancers on the new primary, RESUME. Only a synchronous standby is
+promoted: it has every acknowledged write.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +17,9 @@ from typing import Any
 import httpx
 
 from citadelle.apply import etcd_leader, pause
+from citadelle.apply.drain import Wait
 from citadelle.apply.pause import Pause
+from citadelle.apply.transactions import Patience
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
@@ -34,6 +36,8 @@ from citadelle.observe import words
 LAG_BYTES = 16 * 1024 * 1024
 # For so long after this file is touched, no reader holds back replay (docker/monitor/readers.py).
 END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
+# A checkpoint this quick leaves little to the next; under heavy writes, so many are tried.
+QUICK_SECONDS, CHECKPOINTS = 1.0, 4
 # Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
 # What Patroni, then both load balancers, take while clients wait (docs/delais.md): with less
@@ -68,7 +72,9 @@ class Switchover:
     problem: str | None
 
 
-def run(cluster: Cluster, steps: Steps, target: str = "") -> Switchover:
+def run(
+    cluster: Cluster, steps: Steps, target: str = "", patience: Patience | None = None
+) -> Switchover:
     """Hand over to the target, or to the synchronous standby.
 
     Raises:
@@ -79,9 +85,8 @@ def run(cluster: Cluster, steps: Steps, target: str = "") -> Switchover:
     patroni, balancers = Patroni(cluster), Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
-    with steps.step("Points de contrôle"):
-        _checkpoint(cluster.topology, plan)
-    with pause.paused(cluster, steps) as held:
+    wait = Wait(patience or Patience(), direct=True, prepare=partial(_ready, cluster, plan))
+    with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)
         with steps.step("Répartiteurs : écritures vers le nouveau primaire"):
@@ -120,31 +125,42 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     """Return what would happen; CitadelleError with every reason why it must not."""
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
-    # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
-    # backup ends two, looks like a delay.
-    seen, members, chosen = _look(cluster, leader, target, cluster.settings.patroni_loop_wait + 1)
+    seen, members, chosen = (_caught_up if end_readers else _look)(cluster, leader, target)
     problems = cluster_problems(seen) + etcd.alarms(cluster)
-    row = members.get(chosen, {})
     if chosen in cluster.pg and patroni.damaged(chosen):
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
-    if end_readers and not problems and row.get("role") == "sync_standby" and not _near(row):
-        console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
-        engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
-        seen, members, chosen = _look(cluster, leader, target, REPLAY_SECONDS)
     problems += target_problems(cluster.topology, members, leader, chosen)
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
         problems.append(wrong)
     with pgbouncer.consoles(cluster) as consoles:
         pause.found(cluster.topology, consoles)
     if problems:
-        raise CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
+        raise _refused(problems)
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
 
 
+def _refused(problems: Sequence[str]) -> CitadelleError:
+    return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
+
+
+def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, Any], Members, str]:
+    """Return what `_look` does, after ending the readers that hold back the target's replay."""
+    seen, members, chosen = _look(cluster, leader, target)
+    row = members.get(chosen, {})
+    if cluster_problems(seen) or row.get("role") != "sync_standby" or _near(row):
+        return seen, members, chosen
+    console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
+    engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
+    return _look(cluster, leader, target, REPLAY_SECONDS)
+
+
 def _look(
-    cluster: Cluster, leader: str, target: str, seconds: float
+    cluster: Cluster, leader: str, target: str, seconds: float = 0
 ) -> tuple[dict[str, Any], Members, str]:
     """Return the cluster, its members and the target, once that is near or the time is over."""
+    # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
+    # backup ends two, looks like a delay.
+    seconds = seconds or cluster.settings.patroni_loop_wait + 1
     patroni, deadline = Patroni(cluster), time.monotonic() + seconds
     while True:
         seen = _cluster(patroni, leader)
@@ -209,17 +225,27 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
         f"{LAG_BYTES})": not _near(row),
         f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
         or bool(tags.get("nofailover")),
-        f"{node} attend un redémarrage (« invoke roll --node {node} » d'abord)": bool(
-            row.get("pending_restart")
-        ),
     }
     return [problem for problem, present in found.items() if present]
 
 
-def _checkpoint(topology: Topology, plan: SwitchoverPlan) -> None:
-    """Write what is in memory now, not while clients wait."""
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(partial(postgres.checkpoint, topology), (plan.leader, plan.target)))
+def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
+    """Have little left to write and to replay; the wait before may have been long."""
+    checkpoint(cluster.topology, (plan.leader, plan.target))
+    leader, target = plan.leader, plan.target
+    _, members, _ = _caught_up(cluster, leader, target)
+    if problems := target_problems(cluster.topology, members, leader, target):
+        raise _refused(problems)
+
+
+def checkpoint(topology: Topology, nodes: Sequence[str]) -> None:
+    """Write what is in memory now, not while clients wait; again until that is quick."""
+    for _ in range(CHECKPOINTS):
+        start = time.monotonic()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(partial(postgres.checkpoint, topology), nodes))
+        if time.monotonic() - start < QUICK_SECONDS:
+            return
 
 
 def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from packaging.utils import canonicalize_name
 
-from citadelle.apply import roll
+from citadelle.apply import executor
+from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, table
 from citadelle.clients import engine
@@ -138,22 +139,24 @@ def show(news: News) -> None:
         console.print("Images à jour : Debian n'a rien de plus récent.")
 
 
-def run(cluster: Cluster, steps: Steps, news: News, drain_seconds: float) -> None:
+def run(roll: Roll, news: News) -> None:
     """Make the images anew if they must be, then replace the nodes one by one.
 
     Raises:
         CitadelleError: the cluster is not healthy, or an image cannot be made: what runs stays;
             a node did not come back: the others stay.
     """
+    cluster, steps = roll.cluster, roll.steps
     runs = bool(_running(cluster))
     if runs:
-        roll.require(cluster, complete=False)
+        executor.rolling_only(executor.prepare(cluster))
     if news.outdated:
         image_build.renew(cluster, steps)
     if not runs:
         console.print("Images prêtes : « invoke up » démarrera le cluster avec elles.")
         return
-    roll.show(roll.run(cluster, drain_seconds=drain_seconds))
+    executor.run(roll)
+    roll.show()
     if removed := remove_old(cluster):
         console.print(f"Anciennes images supprimées : {', '.join(removed)}.")
 

@@ -46,6 +46,16 @@ class Home:
         return self.build / "compose.env"
 
     @property
+    def applied(self) -> Path:
+        """The digest of the files that were last applied from here."""
+        return self.build / "applique"
+
+    @property
+    def replacing(self) -> Path:
+        """There while every container is being replaced at once."""
+        return self.build / "remplacement"
+
+    @property
     def lock(self) -> Path:
         """Held by the command that changes this cluster or its files."""
         return self.build / "commande.lock"

@@ -28,6 +28,8 @@ REFUSED_ALL = "trop_en_tout"
 RECENT_SECONDS = 600
 # Its own socket, and how long `docker exec` may take on a busy machine.
 SOCKET, SOCKET_SECONDS = "/run/haproxy/stats.sock", 5.0
+# The one that takes new certificates.
+ADMIN_SOCKET = "/run/haproxy/admin.sock"
 # How often it is looked at while clients wait, in seconds.
 POLL_SECONDS = 0.1
 

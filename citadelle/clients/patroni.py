@@ -53,10 +53,6 @@ class Patroni:
                 continue
         return [], False
 
-    def pending_restart(self) -> list[str]:
-        """Return the nodes whose PostgreSQL runs with settings that a restart would change."""
-        return [node for node in self.topology.pg if self.state(node).get("pending_restart")]
-
     def major(self) -> str | None:
         """Return the major version of the PostgreSQL that runs, as the first to answer says it."""
         said = (self.state(node).get("server_version") for node in self.topology.pg)
@@ -103,24 +99,34 @@ class Patroni:
             return False
         return response.status_code == httpx.codes.OK and running
 
+    def configuration(self, node: str) -> dict[str, Any]:
+        """Return the shared configuration; CitadelleError when the node does not answer."""
+        try:
+            found: dict[str, Any] = self.request(node, "GET", "/config").json()
+        except (httpx.HTTPError, ValueError) as error:
+            raise _silent(node, error) from None
+        return found
+
     def ensure_configuration(self, wanted: dict[str, Any]) -> bool:
         """Lay ``wanted`` over the shared configuration; return whether it was changed."""
         leader = self.require_leader()
+        current = self.configuration(leader)
+        if _merged(current, wanted) == current:
+            return False
         try:
-            current = self.request(leader, "GET", "/config").json()
-            if _merged(current, wanted) == current:
-                return False
             response = self.request(leader, "PATCH", "/config", body=wanted, auth=self.auth)
-        except (httpx.HTTPError, ValueError) as error:
-            raise CitadelleError(
-                f"Patroni ({leader}) ne répond pas ({error}) : relancez « invoke up »."
-            ) from None
+        except httpx.HTTPError as error:
+            raise _silent(leader, error) from None
         if response.status_code != httpx.codes.OK:
             raise CitadelleError(
                 f"Patroni ({leader}) refuse la configuration : {response.status_code} "
                 f"{response.text.strip()}"
             )
         return True
+
+
+def _silent(node: str, error: Exception) -> CitadelleError:
+    return CitadelleError(f"Patroni ({node}) ne répond pas ({error}) : relancez « invoke up ».")
 
 
 def _member(row: dict[str, Any]) -> Member:

@@ -165,9 +165,21 @@ def logging_in(connection: Connection) -> int:
     return sum(int(row["sv_login"]) for row in pools(connection))
 
 
+def client_rows(connection: Connection) -> list[dict[str, Any]]:
+    """Return what the pooler says of each client (``SHOW CLIENTS``), consoles excepted."""
+    return [row for row in _rows(connection, "SHOW CLIENTS") if row["database"] != CONSOLE]
+
+
 def clients(connection: Connection) -> int:
     """Return how many clients the pooler has, consoles not counted."""
-    return sum(row["database"] != CONSOLE for row in _rows(connection, "SHOW CLIENTS"))
+    return len(client_rows(connection))
+
+
+def transactions(connection: Connection) -> dict[str, int]:
+    """Return how many transactions have ended, by database."""
+    return {
+        row["database"]: int(row["total_xact_count"]) for row in _rows(connection, "SHOW STATS")
+    }
 
 
 def close_idle(connection: Connection, seconds: float) -> None:

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle import pki
+from citadelle.apply import applied, executor
+from citadelle.apply.node_restart import Roll
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, complete_env, current_cluster, operator, warn
-from citadelle.deploy import services
+from citadelle.deploy import services, systemd
 from citadelle.model import env, env_file, rules_places
 from citadelle.observe import show
 
@@ -38,6 +42,34 @@ def certs(_c: Context, detail: bool = False) -> None:
         console.print(f"{quantity(len(issued), 'certificat émis')}.")
         console.print(f"Autorité des clients : {cluster.home.pki / 'server' / 'ca.crt'}")
         console.print(f"Leurs entrées : {services.write(cluster)}")
+
+
+@task(name="renew")
+def certs_renew(_c: Context) -> None:
+    """Renouveler les certificats en fin de vie, sans rien redémarrer.
+
+    Rien d'autre n'est appliqué ; chaque port est vérifié par une poignée de main TLS.
+    """
+    with operator("la même commande reprend où elle en était"), alone("certs.renew"):
+        cluster = current_cluster()
+        pki.fingerprint(cluster.home)  # no authority is made here
+        applied.refuse_older(cluster)
+        issued = pki.ensure(cluster)
+        executor.online(Roll(cluster), certificates=True)
+        console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service.")
+        warn(pki.ageing(cluster))
+
+
+@task(name="timer", help={"to": "Dossier des unités ; /etc/systemd/system sinon."})
+def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
+    """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
+    with operator():
+        service, timer = systemd.write_renewal(current_cluster(), Path(to))
+        console.print(
+            f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
+            f"systemctl enable --now {timer.name}",
+            soft_wrap=True,
+        )
 
 
 @task(name="list", help={"detail": "Aussi les usages et l'empreinte."})

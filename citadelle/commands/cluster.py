@@ -6,6 +6,8 @@ import contextlib
 import json
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from invoke.context import Context
 from invoke.exceptions import Exit
@@ -13,25 +15,18 @@ from invoke.tasks import task
 from rich.live import Live
 
 from citadelle import pki
-from citadelle.apply import lifecycle, nodes, removal, revive
-from citadelle.backup import vault
+from citadelle.apply import leave, lifecycle, planning, removal, revive
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.clients import engine
 from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
-from citadelle.databases import collations
-from citadelle.deploy import image_build, images, kept_images, services
-from citadelle.model import env, rules_places
+from citadelle.deploy import image_build, images, kept_images
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.observe import doctor as doctor_
 from citadelle.observe import journal, major, show, status, vitals
-
-JOINING = (
-    "une copie de PostgreSQL commencée continue seule : attendez que « invoke status » soit sain, "
-    "puis « invoke roll » finit sans coupure. Rien n'était commencé ? « invoke up » reprend"
-)
 
 
 @task(name="env")
@@ -60,27 +55,6 @@ def build(_c: Context) -> None:
         pki.require(cluster)
         image_build.build(cluster, Steps())
         console.print(show.images(images.sizes(cluster.topology)))
-
-
-@task
-def up(_c: Context) -> None:
-    """Amener le cluster à l'état décrit, prêt à servir.
-
-    Un nœud de plus dans machines.yml rejoint un cluster sain sans une erreur pour les clients du
-    pooler.
-    """
-    with operator(), alone("up"):
-        cluster = current_cluster()
-        ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
-        warn([*rules_places.warned(cluster.topology), *ends])
-        if new := nodes.joining(cluster):
-            with operator(JOINING):
-                steps = nodes.add(cluster, new)
-        else:
-            steps = lifecycle.up(cluster)
-        services.write(cluster)
-        collations.ensure(collations.on_primary(cluster), steps)
-        lifecycle.report(cluster, steps)
 
 
 @task
@@ -149,7 +123,10 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
         cluster = current_cluster()
         if watch:
             _watch(cluster)
-        seen = status.observe(cluster)
+        health = status.health(cluster)
+        with ThreadPoolExecutor(1) as pool:
+            pending = pool.submit(planning.pending, cluster, health)
+            seen = replace(status.observe(cluster, health), pending=pending.result())
         _print_status(seen, as_json=json)
         if seen.problems():
             raise Exit("", code=1)
@@ -214,7 +191,7 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 
     with operator(), alone("node.remove"):
         cluster = current_cluster()
-        lifecycle.report(cluster, nodes.remove(cluster, node, confirmed))
+        lifecycle.report(cluster, leave.remove(cluster, node, confirmed))
 
 
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})

@@ -5,13 +5,13 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import lifecycle, recreate
+from citadelle.apply import executor, planning
+from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
 from citadelle.databases import accounts, extensions, imports
-from citadelle.deploy import image_build
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.variables import SQL_NAME, WORKLOAD_DATABASES
@@ -30,14 +30,11 @@ def db_add(_c: Context, name: str) -> None:
         known = cluster.settings.extra_databases
         if name not in known:
             _refuse_taken(cluster, name)
-            # What another workstation has updated is nothing that waits.
-            image_build.take_running(cluster, Steps())
-            image_build.follow_edition(cluster.topology)
-            # `up` would apply what does to all nodes at once.
-            recreate.refuse_pending(cluster)
+            # Nobody asked for them: they might restart every node.
+            planning.refuse_pending(cluster)
             env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*known, name))})
         cluster = Cluster.load(cluster.home)
-        lifecycle.up(cluster)
+        executor.online(Roll(cluster))
         if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), name):
             new = f"« invoke db.password {name} » en donne un autre"
             console.print(f"« {name} » existe déjà, et garde son mot de passe ; {new}.")

@@ -1,43 +1,162 @@
-"""What passes from node to node while clients work: a switchover, changes, Debian's corrections."""
+"""What changes a cluster while clients work: its plan, a switchover, Debian's corrections."""
 
 from __future__ import annotations
 
 import contextlib
+import sys
+from json import dumps
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle import pki
-from citadelle.apply import roll as roll_
+from citadelle.apply import applied, executor, lifecycle, planning, transactions
 from citadelle.apply import switchover as switchover_
 from citadelle.apply import update as update_
-from citadelle.apply.node_restart import DRAIN_SECONDS
-from citadelle.base.progress import Steps, console
+from citadelle.apply.actions import Change
+from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
+from citadelle.apply.planning import Plan
+from citadelle.apply.rollout import Scope
+from citadelle.apply.transactions import WAIT_SECONDS, Patience
+from citadelle.backup import vault
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, current_cluster, operator
+from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
+from citadelle.deploy import services
+from citadelle.model import env_file, rules_places
+from citadelle.model.cluster import Cluster
+
+DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
+PATIENCE = {
+    "wait": f"Secondes d'attente des transactions longues, avant de renoncer ({WAIT_SECONDS}).",
+    "terminate_after": "Arrêter celles qui durent encore après tant de secondes d'attente.",
+}
+
+
+def patience(wait: int, terminate_after: str) -> Patience:
+    """Return what --wait and --terminate-after say."""
+    delay = Whole(terminate_after) if terminate_after else None
+    if wait < 0 or (delay or 0) < 0:
+        raise CitadelleError("--wait et --terminate-after : un nombre de secondes, 0 ou plus.")
+    return Patience(wait, delay)
+
+
+@task(
+    help={
+        "json": "Écrire le plan en JSON (interface stable).",
+        "history": "Montrer plutôt ce qui a été appliqué, par qui et quand.",
+    }
+)
+def plan(_c: Context, json: bool = False, history: bool = False) -> None:
+    """Dire ce que ferait « invoke up », sans rien changer."""
+    with operator():
+        cluster = current_cluster()
+        if history:
+            _history(cluster, as_json=json)
+            return
+        actions = executor.prepare(cluster).actions
+        if json:
+            outage = any(action.outage for action in actions)
+            _write({"actions": [action.as_json() for action in actions], "outage": outage})
+        elif actions:
+            planning.show(actions)
+            console.print("« invoke up » applique ce plan.")
+        else:
+            console.print("Rien à faire : le cluster est tel qu'il est décrit.")
+
+
+def _history(cluster: Cluster, *, as_json: bool) -> None:
+    entries = record.history if (record := applied.read(cluster)) else []
+    if as_json:
+        _write({"history": entries})
+        return
+    for entry in entries:
+        console.print(plain(f"{applied.shown(entry)}, {entry['who']}"))
+        for line in [str(Change(**one)) for one in entry["changes"]] or ["premier état connu"]:
+            console.print(plain(f"  {line}"), soft_wrap=True)
+    if not entries:
+        console.print("Rien n'est encore inscrit : « invoke up » commence l'historique.")
+
+
+def _write(content: object) -> None:
+    sys.stdout.write(dumps(content, ensure_ascii=False, indent=2) + "\n")
+
+
+@task(
+    help={
+        "yes": "Accepter une coupure sans confirmation.",
+        "force": "Appliquer ces fichiers même si un autre poste en a appliqué d'autres.",
+        **DRAIN,
+        **PATIENCE,
+    }
+)
+def up(
+    _c: Context,
+    yes: bool = False,
+    force: bool = False,
+    drain: int = Whole(DRAIN_SECONDS),
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
+) -> None:
+    """Amener le cluster à l'état décrit, prêt à servir.
+
+    Par SQL ou rechargement quand c'est possible, sinon nœud par nœud. Une coupure inévitable est
+    annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
+    """
+
+    def approve(found: Plan) -> None:
+        if found.observed.containers:
+            planning.show(found.actions)
+        if outages := "; ".join(f"{a.target} : {a.reason}" for a in found.actions if a.outage):
+            warn([f"Coupure du service à venir ({outages}). Les données restent."])
+            if sys.stdin.isatty() and not yes:
+                confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
+
+    with operator(), alone("up"):
+        cluster = current_cluster()
+        work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
+        ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
+        warn([*rules_places.warned(cluster.topology), *ends])
+        if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
+            warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
+        with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
+            health = executor.run(work, approve=approve)
+        services.write(cluster)
+        warn(work.notes)
+        lifecycle.report(cluster, work.steps, health)
 
 
 @task(
     help={
         "to": "Réplica à promouvoir ; le réplica synchrone sinon.",
         "plan": "Vérifier et dire ce qui se passerait, sans rien changer.",
+        **PATIENCE,
     }
 )
-def switchover(_c: Context, to: str = "", plan: bool = False) -> None:
+def switchover(
+    _c: Context,
+    to: str = "",
+    plan: bool = False,
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
+) -> None:
     """Changer de primaire sans une erreur pour les clients.
 
-    PgBouncer fait attendre ses clients le temps de la bascule ; rien ne change si une
-    transaction dure plus de 2 s. Exemple : invoke switchover --to pg2
+    Les transactions longues sont attendues, puis PgBouncer fait patienter ses clients le temps de
+    la bascule. Exemple : invoke switchover --to pg2 --terminate-after 60
     """
     with operator("« invoke status » dit qui est primaire"), alone("switchover"):
-        cluster = current_cluster()
+        cluster, asked = current_cluster(), patience(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
+            if long := transactions.finder(cluster, writers=True, direct=True)():
+                console.print(f"Elle attendrait :\n{plain(transactions.listed(long))}")
             return
-        outcome = switchover_.run(cluster, Steps(), to)
+        outcome = switchover_.run(cluster, Steps(), to, asked)
         switchover_.show(outcome)
         if outcome.problem:
             raise Exit("", code=1)
@@ -46,30 +165,44 @@ def switchover(_c: Context, to: str = "", plan: bool = False) -> None:
 @task(
     help={
         "node": "Un seul nœud (etcd1, pg2, haproxy1...) ; tous sinon.",
-        "drain": "Secondes laissées aux clients pour quitter un PgBouncer.",
-        "pending": "Seulement les nœuds que quelque chose attend : pour une tâche planifiée.",
+        "pending": "Seulement ce qui attend, comme « invoke up », mais jamais de coupure.",
+        **DRAIN,
+        **PATIENCE,
     }
 )
 def roll(
-    _c: Context, node: str = "", drain: int = Whole(DRAIN_SECONDS), pending: bool = False
+    _c: Context,
+    node: str = "",
+    drain: int = Whole(DRAIN_SECONDS),
+    pending: bool = False,
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
 ) -> None:
-    """Mettre à jour nœud par nœud, sans erreur.
+    """Redémarrer nœud par nœud, sans erreur.
 
-    Applique .env, fichiers et images en attente ; s'arrête au premier nœud qui ne
+    Applique aussi .env, fichiers et images en attente ; s'arrête au premier nœud qui ne
     revient pas, les autres intacts. Exemple : invoke roll --node pgbouncer1
     """
     with operator("« invoke roll » recommence, nœud par nœud"), alone("roll"):
-        cluster = current_cluster()
-        roll_.show(roll_.run(cluster, node, drain, changed=pending))
+        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        executor.run(work, Scope(force=not pending, node=node))
+        work.show()
 
 
 @task(
     help={
         "check": "Dire seulement ce qui est plus récent ; code 1 s'il y en a.",
-        "drain": "Secondes laissées aux clients pour quitter un PgBouncer.",
+        **DRAIN,
+        **PATIENCE,
     }
 )
-def update(_c: Context, check: bool = False, drain: int = Whole(DRAIN_SECONDS)) -> None:
+def update(
+    _c: Context,
+    check: bool = False,
+    drain: int = Whole(DRAIN_SECONDS),
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
+) -> None:
     """Mettre à jour les paquets des images, sans erreur.
 
     Dit quels paquets ont une version plus récente, refait les images, puis remplace nœud par
@@ -77,13 +210,12 @@ def update(_c: Context, check: bool = False, drain: int = Whole(DRAIN_SECONDS)) 
     """
     resume = "« invoke update » reprend où il en était"
     with operator(resume), contextlib.nullcontext() if check else alone("update"):
-        cluster = current_cluster()
+        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         engine.require()
-        pki.require(cluster)
-        steps = Steps()
-        news = update_.look(cluster, steps)
+        pki.require(work.cluster)
+        news = update_.look(work.cluster, work.steps)
         update_.show(news)
         if news and check:
             raise Exit("", code=1)
         if news:
-            update_.run(cluster, steps, news, drain)
+            update_.run(work, news)

@@ -5,13 +5,15 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import rotation
-from citadelle.apply.node_restart import DRAIN_SECONDS
+from citadelle.apply import executor, rotation
+from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
 from citadelle.apply.rotation import OUTSIDE
+from citadelle.apply.transactions import WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, table
+from citadelle.base.progress import Steps, console, table
 from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, current_cluster, operator
+from citadelle.commands.rolling import DRAIN, PATIENCE, patience
+from citadelle.commands.shared import alone, current_cluster, operator, warn
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
 from citadelle.observe import journal
@@ -26,7 +28,8 @@ from citadelle.pki.overlap import Stage
         "certificates": "Tous les certificats, avec de nouvelles clés.",
         "all": "Tout ce que seul le cluster connaît : mots de passe, certificats, autorités.",
         "authority": "L'autorité d'un plan, à répéter ; « internes » : de tous ceux du cluster.",
-        "drain": "Secondes laissées aux clients pour quitter un PgBouncer.",
+        **DRAIN,
+        **PATIENCE,
     },
 )
 def rotate(
@@ -36,6 +39,8 @@ def rotate(
     certificates: bool = False,
     all: bool = False,  # noqa: A002  # the option's name
     drain: int = Whole(int(DRAIN_SECONDS)),
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
 ) -> None:
     """Remplacer secrets et autorités, sans erreur pour les clients du pooler.
 
@@ -44,19 +49,24 @@ def rotate(
     with operator("la même commande reprend où elle en était"), alone("rotate"):
         cluster = current_cluster()
         journal.refuse(cluster.home, "Remplacer des secrets")
-        planes = _planes(authority)
+        planes, asked = _planes(authority), patience(wait, terminate_after)
+
+        def apply(changed: Cluster) -> None:
+            executor.run(work := Roll(changed, Steps(), drain, asked))
+            warn(work.notes)
+
         if all:
-            rotation.everything(cluster, drain)
+            rotation.everything(cluster, apply)
             passwords = certificates = False
             planes = [plane for plane in planes if plane in OUTSIDE]
             cluster = current_cluster()
         if passwords:
-            rotation.passwords(cluster, drain)
+            rotation.passwords(cluster, apply)
             cluster = current_cluster()
         if certificates:
-            rotation.certificates(cluster, drain)
+            rotation.certificates(cluster, apply)
         if planes:
-            rotation.authorities(cluster, planes, drain)
+            rotation.authorities(cluster, planes, apply)
         _show(cluster)
 
 

@@ -12,10 +12,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, quantity
 from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, current_cluster, operator
+from citadelle.machines import survey
 from citadelle.model import env, sizing, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
-from citadelle.operate import survey
 
 NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
 
@@ -85,15 +85,6 @@ def _grid(advice: Iterable[sizing.Advice]) -> Table:
 
 
 def _write(cluster: Cluster, changes: dict[str, str]) -> None:
-    """Leave ``.env`` as it was unless it reads back: it may have PG_SETTINGS on several lines."""
     if current_cluster() != cluster:
         raise CitadelleError(".env ou machines.yml vient de changer : relancez « invoke tune ».")
-    file = cluster.home.env_file
-    before = file.read_bytes()
-    try:
-        env.change(cluster.home, changes)
-        current_cluster()
-    except CitadelleError as error:
-        file.write_bytes(before)
-        lines = "\n".join(f"{name}={value}" for name, value in changes.items())
-        raise CitadelleError(f"{error}\n.env est inchangé ; à y reporter :\n{lines}") from None
+    env.change(cluster.home, changes)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.apply import applied
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -40,6 +42,10 @@ def vault_import(_c: Context, file: str) -> None:
     """
     with operator(), alone("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
+        # Files of another version may need `invoke certs` before they can be read.
+        with suppress(CitadelleError):
+            if written:
+                applied.adopt(current_cluster())
         console.print(
             f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
             "données sont perdues aussi, d'abord docs/sauvegardes.md, « Tout a brûlé »."

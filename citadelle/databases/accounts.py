@@ -26,12 +26,29 @@ PATRONI_ROLES = ("postgres", "replicator", "rewind")
 OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
 # By which an account that only reads is known as ours.
 READS = "Citadelle : compte de lecture"
+# A verifier is neither in pg_stat_activity nor among the slow statements of the log.
+UNSEEN = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
+SCHEMA = "postgresql/schema.sql.j2"
+APPLIED = r"""
+SELECT 'SELECT digest FROM citadelle.schema_version'
+WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
+"""
 
 
 def ensure(topology: Topology, leader: str) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
     return ensure_schema(topology, leader) or changed
+
+
+def pending(topology: Topology, leader: str) -> tuple[str, ...]:
+    """Return, in French, what `ensure` would write."""
+    known, s = _verifiers(partial(run_sql, topology, leader)), topology.settings
+    pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
+    found = [
+        f"mot de passe de {u}" for u, password in pairs if not verifies(known.get(u, ""), password)
+    ]
+    return (*found, *(["bases et droits"] if _applied(topology, leader) != _digest(s) else []))
 
 
 def ensure_roles(
@@ -49,8 +66,7 @@ def ensure_roles(
         verb = "ALTER" if user in known else "CREATE"
         orders.append(f"{verb} ROLE \"{user}\" LOGIN PASSWORD '{verifier(user, password)}';\n")
     if orders:
-        # Not in pg_stat_activity either; patroni.yml keeps the verifiers out of the log.
-        run("SET track_activities = off;\n" + "".join(orders))
+        run(UNSEEN + "".join(orders))
     return bool(orders)
 
 
@@ -68,7 +84,7 @@ def may_enter(topology: Topology, leader: str, role: str) -> bool:
 def give_password(topology: Topology, leader: str, role: str, password: str) -> None:
     """Let a role log in with this password, and no other, from now on."""
     order = f"ALTER ROLE \"{role}\" LOGIN PASSWORD '{verifier(role, password)}';"
-    run_sql(topology, leader, f"SET track_activities = off;\n{order}")
+    run_sql(topology, leader, UNSEEN + order)
 
 
 def make_second(topology: Topology, leader: str, role: str) -> str:
@@ -146,17 +162,16 @@ def verifies(stored: str, password: str) -> bool:
 
 def ensure_schema(topology: Topology, leader: str) -> bool:
     """Create databases and grants, and change no password; return whether anything was written."""
-    s = topology.settings
-    name = "postgresql/schema.sql.j2"
-    digest = hashlib.sha256(render.template(name, s=s, digest="").encode()).hexdigest()
+    digest = _digest(topology.settings)
     if _applied(topology, leader) == digest:
         return False
-    run_sql(topology, leader, render.template(name, s=s, digest=digest))
+    run_sql(topology, leader, render.template(SCHEMA, s=topology.settings, digest=digest))
     return True
 
 
+def _digest(settings: Settings) -> str:
+    return hashlib.sha256(render.template(SCHEMA, s=settings, digest="").encode()).hexdigest()
+
+
 def _applied(topology: Topology, leader: str) -> str:
-    present = "SELECT to_regclass('citadelle.schema_version') IS NOT NULL;"
-    if run_sql(topology, leader, present).strip() != "t":
-        return ""
-    return run_sql(topology, leader, "SELECT digest FROM citadelle.schema_version;").strip()
+    return run_sql(topology, leader, APPLIED).strip()

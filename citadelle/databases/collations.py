@@ -67,12 +67,17 @@ def on_primary(cluster: Cluster) -> Ask:
     return lambda sql, name: postgres.run_sql(topology, leader, sql, database=name, seconds=SECONDS)
 
 
+def changed(ask: Ask) -> list[str]:
+    """Return the databases whose collations have another version than their indexes."""
+    names = ask(DATABASES, "postgres").splitlines()
+    return [name for name in names if ask(SESSION + CHANGED, name).strip() == "t"]
+
+
 def ensure(ask: Ask, steps: Steps) -> None:
     """Rebuild what must be, in every database; CitadelleError when an index cannot be."""
-    names = ask(DATABASES, "postgres").splitlines()
-    if changed := [name for name in names if ask(SESSION + CHANGED, name).strip() == "t"]:
+    if names := changed(ask):
         with steps.step("Index de textes refaits : ICU ou la libc a changé") as tell:
-            failed = [reason for name in changed for reason in rebuild(ask, name, tell)]
+            failed = [reason for name in names for reason in rebuild(ask, name, tell)]
             refuse(failed, "invoke up")
 
 

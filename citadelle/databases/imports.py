@@ -28,6 +28,7 @@ SUBSCRIPTION = "citadelle_import"
 # The password stands in what follows: not in the activity, the statistics or the audit trail.
 SILENT = """
 SET track_activities = off; SET pg_stat_statements.track = 'none'; SET pgaudit.log = 'none';
+SET log_min_duration_statement = -1;
 """
 # Transactions that are open there when the copy begins are waited for, in seconds.
 BEGIN_SECONDS = 300

@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
+import json
+from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from string import Template
+from typing import Any
+
+import yaml
 
 from citadelle import pki
 from citadelle.base import files, workspace
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import delivery, images, render
+from citadelle.deploy import delivery, images, reloadable, render
 from citadelle.model import credentials, endpoints, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
@@ -30,8 +37,10 @@ SECONDS = 300
 # Beside build/compose.env.
 FILE = "compose.yaml"
 INTERNAL_SECRETS = "INTERNAL_SECRETS"
-# The pods' packet filters, and what is remembered of all of them together: a change is loaded anew.
-FILTER, FILTERS = "nftables.conf", "FILTERS"
+SECRET_DIGESTS = (INTERNAL_SECRETS, *credentials.KEPT)
+AUTHORITY = "AUTHORITY_"
+# On each container: the digest of its definition.
+LABEL = "fr.citadelle.definition"
 # Raised when machines of this version do not work beside older ones: `roll` then leaves it to `up`.
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
@@ -39,7 +48,12 @@ GENERATION = 2
 ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur")
 
 
-def file(topology: Topology, digests: Mapping[str, str], machine: Machine | None = None) -> str:
+def file(
+    topology: Topology,
+    digests: Mapping[str, str],
+    machine: Machine | None = None,
+    defined: Mapping[str, str] | None = None,
+) -> str:
     """Return the text of ``build/compose.yaml``, with what is on a machine (the first by default).
 
     ``digests`` are those of the delivered files by container: a changed one makes compose
@@ -55,6 +69,7 @@ def file(topology: Topology, digests: Mapping[str, str], machine: Machine | None
         TEMPLATE,
         t=topology,
         digests=digests,
+        definitions=defined or defaultdict(str),
         volumes=[v for v in delivery.volumes(topology) if here(v.partition("-")[2])],
         here=here,
         kind_of=kind_of,
@@ -63,6 +78,25 @@ def file(topology: Topology, digests: Mapping[str, str], machine: Machine | None
         outside=partial(outside, topology),
         ports={node: _published(topology, node) for node in topology.nodes},
     )
+
+
+def definitions(
+    topology: Topology, digests: Mapping[str, str], environment: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the digest of each container's definition, with that of the network it lives in.
+
+    Compose's own hash counts the identity of that network's container, which it does not tell.
+    """
+    services: dict[str, Any] = {}
+    for machine in topology.machines:
+        text = Template(file(topology, digests, machine)).substitute(environment)
+        services |= yaml.load(text, reloadable.LOADER)["services"]  # noqa: S506  # a safe loader
+    found = {}
+    for name in topology.container_names:
+        holder = services.get(services[name].get("network_mode", "").removeprefix("service:"))
+        text = json.dumps([services[name], holder], sort_keys=True)
+        found[name] = hashlib.sha256(text.encode()).hexdigest()[:32]
+    return found
 
 
 def _published(topology: Topology, node: str) -> list[str]:
@@ -106,7 +140,6 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
     """
     settings = topology.settings
     return {
-        FILTERS: _filters(topology),
         **{remembered_authority(plane): digest for plane, digest in authorities.items()},
         **{name: str(getattr(settings, name.lower())) for name in (*FROZEN, MAJOR)},
         **{name: credentials.digest(settings, name) for name in credentials.KEPT},
@@ -116,12 +149,7 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
 
 def remembered_authority(plane: str) -> str:
     """Return under what name the authority of a plane is remembered."""
-    return f"AUTHORITY_{plane.upper().replace('-', '_')}"
-
-
-def _filters(topology: Topology) -> str:
-    pods = [c for c in topology.containers if c.name in topology.holders]
-    return delivery.digest({c.name: render.files(topology, c, "")[FILTER].encode() for c in pods})
+    return f"{AUTHORITY}{plane.upper().replace('-', '_')}"
 
 
 def read_env(path: Path) -> dict[str, str]:
@@ -146,19 +174,20 @@ def wanted(cluster: Cluster) -> dict[str, str]:
 def write(cluster: Cluster) -> Path:
     """Write ``build/compose.yaml`` and ``build/compose.env``, the values in it; no secret in them.
 
-    Only for whoever applies them: they are the memory of what the cluster runs on, which ``roll``
+    Only for whoever applies them: they are the memory of what the cluster runs on, which the plan
     and :mod:`citadelle.apply.moves` compare with ``.env``.
     """
     environment = cluster.home.compose_env
-    _describe(cluster)
-    files.replace(environment, env_file(wanted(cluster)).encode())
+    _describe(cluster, known := wanted(cluster))
+    files.replace(environment, env_file(known).encode())
     return environment
 
 
-def _describe(cluster: Cluster) -> None:
-    digests = delivery.digests(cluster)
-    for machine in cluster.topology.machines:
-        files.replace(_place(cluster, machine), file(cluster.topology, digests, machine).encode())
+def _describe(cluster: Cluster, environment: Mapping[str, str]) -> None:
+    topology, digests = cluster.topology, delivery.digests(cluster)
+    defined = definitions(topology, digests, environment)
+    for machine in topology.machines:
+        files.replace(_place(cluster, machine), file(topology, digests, machine, defined).encode())
 
 
 def _place(cluster: Cluster, machine: Machine) -> Path:
@@ -175,11 +204,12 @@ def ensure(cluster: Cluster) -> Path:
     """
     environment = cluster.home.compose_env
     if read_env(environment).get("CLUSTER_NAME") != cluster.name:
-        _describe(cluster)
         known = values(cluster.topology, pki.fingerprint(cluster.home), _running_tag(cluster))
+        _describe(cluster, known)
         files.replace(environment, env_file(known).encode())
     if not all(_place(cluster, machine).is_file() for machine in cluster.topology.machines):
-        _describe(cluster)  # an earlier version had its own
+        # An earlier version had its own.
+        _describe(cluster, wanted(cluster) | read_env(environment))
     return environment
 
 

@@ -10,14 +10,15 @@ import hashlib
 import io
 import tarfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.confined import WRITE_ANY, Confined, labels, owned
-from citadelle.deploy import render
+from citadelle.deploy import reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import TRUSTED, certificates
 from citadelle.model.located import Located, Machine
@@ -29,18 +30,11 @@ PEM_ROLES = (Role.GATEWAY, Role.HAPROXY)
 MODE = 0o400
 # Roles that call servers outside the cluster, and the variable that names those servers' authority.
 OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA", Role.S3: "BACKUP_S3_CA"}
-# What a component reads again without a restart: see citadelle/apply/reload.py.
-RELOADED = {
-    Role.PG: ("pg_hba.conf",),
-    Role.PGBOUNCER: ("databases.ini", "pgbouncer_hba.conf"),
-    Role.HOLDER: ("nftables.conf",),
-    Role.GUARD: ("nftables.conf",),
-    # By the next restoration.
-    Role.COPY: ("pg_hba.conf",),
-}
+# On each container: the digest of what it read at its start.
+LABEL = "fr.citadelle.config"
 
-# Runs in the short-lived container: /new is a tmpfs, /volumes/<name> each container's volume.
-# Prints the names of the volumes that it changed.
+# Runs in the short-lived container: /new is a tmpfs, /volumes/<name> each container's volume. With
+# an argument, files that the archive lacks stay. Prints the names of the volumes that it changed.
 SCRIPT = """
 set -eu
 tar -x -C /new
@@ -48,13 +42,33 @@ for new in /new/*; do
   name=${new##*/}; volume=/volumes/$name
   # Byte for byte: what an interrupted delivery left, or somebody edited, is put right again.
   if diff --recursive --brief "$new" "$volume" >/dev/null; then continue; fi
-  cp -a --remove-destination "$new/." "$volume/"
-  (cd "$volume" && find . -type f) | while read -r file; do
-    [ -e "$new/$file" ] || rm -f "$volume/$file"
+  cd "$new"
+  if [ -d "$volume/tls" ] && [ "$(stat -c %u .)" = "$(stat -c %u "$volume")" ]; then
+    # Only what differs, each by a rename: a reader never misses a file, and its ctime tells.
+    changed=$(find . -type f | while read -r file; do
+      cmp -s "$file" "$volume/$file" || { cp -a "$file" "$volume/$file.new"; echo "$file"; }
+    done)
+    echo "$changed" | while read -r file; do
+      [ -z "$file" ] || mv -f "$volume/$file.new" "$volume/$file"
+    done
+  else
+    cp -a --remove-destination . "$volume/"
+  fi
+  [ $# -gt 0 ] || (cd "$volume" && find . -type f) | while read -r file; do
+    [ -e "$file" ] || rm -f "$volume/$file"
   done
   echo "$name"
 done
 """
+LISTING = "cd /volumes && find . -type f -printf '%C@  %p\\n' -exec sha256sum {} +"
+SHA256_DIGITS = 64
+
+
+class Delivered(NamedTuple):
+    """A file in a volume; ``ctime`` is when it was put there, by that machine's clock."""
+
+    sha256: str
+    ctime: float
 
 
 def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
@@ -114,17 +128,20 @@ def digest(content: dict[str, bytes]) -> str:
     return total.hexdigest()
 
 
+def startup_digest(role: Role, content: Mapping[str, bytes]) -> str:
+    """Return the digest of what a reader takes from its files at its start only."""
+    parts = {path: reloadable.at_start(role, path, data) for path, data in content.items()}
+    return digest({path: part for path, part in parts.items() if part})
+
+
 def digests(cluster: Cluster) -> dict[str, str]:
-    """Return the digest of what each reader reads at its start only, by container name."""
-    found = {}
-    for c in cluster.topology.readers:
-        content = files(cluster, c)
-        lasting = content.keys() - RELOADED.get(c.role, ())
-        found[c.name] = digest({path: content[path] for path in lasting})
-    return found
+    """Return that of each reader, by container name."""
+    return {c.name: startup_digest(c.role, files(cluster, c)) for c in cluster.topology.readers}
 
 
-def tar(cluster: Cluster, readers: Sequence[Container]) -> bytes:
+def tar(
+    cluster: Cluster, readers: Sequence[Container], only: Callable[[str], bool] | None = None
+) -> bytes:
     """Return one archive, a directory per container, with final owners and modes."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -133,7 +150,8 @@ def tar(cluster: Cluster, readers: Sequence[Container]) -> bytes:
             content = files(cluster, container)
             for directory in (container.name, f"{container.name}/tls"):
                 archive.addfile(_member(directory, owner, tarfile.DIRTYPE, 0o500))
-            for path, data in sorted(content.items()):
+            for path in sorted(filter(only, content)):
+                data = content[path]
                 member = _member(f"{container.name}/{path}", owner, tarfile.REGTYPE, MODE)
                 member.size = len(data)
                 archive.addfile(member, io.BytesIO(data))
@@ -181,8 +199,13 @@ def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
     engine.each(machines or cluster.topology.machines, create)
 
 
-def deliver(cluster: Cluster, image: str, readers: Sequence[Container]) -> list[str]:
-    """Fill the volumes of these readers and return the containers whose files changed."""
+def deliver(
+    cluster: Cluster,
+    image: str,
+    readers: Sequence[Container],
+    only: Callable[[str], bool] | None = None,
+) -> list[str]:
+    """Fill the volumes of these readers, with ``only`` some paths; return those that changed."""
     machines = [*dict.fromkeys(cluster.topology.machine(c.node) for c in readers)]
     create_volumes(cluster, machines)
 
@@ -191,9 +214,39 @@ def deliver(cluster: Cluster, image: str, readers: Sequence[Container]) -> list[
         mounts = [f"--volume={cluster.name}_conf-{c.name}:/volumes/{c.name}" for c in own]
         options = ["--tmpfs=/new", *mounts]
         writer = Confined(Located(image, machine), user=0, rights=WRITE_ANY, options=options)
-        return writer.run("sh", "-c", SCRIPT, stdin=tar(cluster, own)).split()
+        partly = ("sh", "partly") if only else ()
+        return writer.run("sh", "-c", SCRIPT, *partly, stdin=tar(cluster, own, only)).split()
 
     return [name for changed in engine.each(machines, fill).values() for name in changed]
+
+
+def listing(cluster: Cluster, found: Mapping[str, Any]) -> dict[str, dict[str, Delivered]]:
+    """Return what the readers' volumes hold, on the machines that have ``found`` containers."""
+    topology = cluster.topology
+    # Any image will do, and one in use is surely there.
+    tools = {
+        topology.container(name).machine: str(found[name]["Image"])
+        for name in topology.holders
+        if name in found
+    }
+
+    def read(machine: Machine) -> list[str]:
+        known = owned(cluster, "volume", [machine])
+        own = [c.name for c in topology.readers if topology.machine(c.node) == machine]
+        volumes_ = {name: f"{cluster.name}_conf-{name}" for name in own}
+        mounts = [f"--volume={v}:/volumes/{name}:ro" for name, v in volumes_.items() if v in known]
+        image = Located(tools[machine], machine)
+        reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], options=mounts)
+        return reader_.run("sh", "-c", LISTING).splitlines() if mounts else []
+
+    rows = [line.partition("  ./") for lines in engine.each(tools, read).values() for line in lines]
+    hashes = {path: value for value, _, path in rows if len(value) == SHA256_DIGITS}
+    content: dict[str, dict[str, Delivered]] = {}
+    for value, _, path in rows:
+        if path in hashes and len(value) != SHA256_DIGITS:
+            name, _, inner = path.partition("/")
+            content.setdefault(name, {})[inner] = Delivered(hashes[path], float(value))
+    return content
 
 
 def pending(cluster: Cluster) -> list[str]:
@@ -202,6 +255,6 @@ def pending(cluster: Cluster) -> list[str]:
     found = owned(cluster, "container")
     for container in engine.inspect("container", *found):
         name = cluster.topology.short(container["Name"])
-        current[name] = container["Config"]["Labels"].get("fr.citadelle.config")
+        current[name] = container["Config"]["Labels"].get(LABEL)
     wanted = digests(cluster)
     return [c.name for c in cluster.topology.containers if current.get(c.name) != wanted[c.name]]

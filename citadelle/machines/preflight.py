@@ -79,7 +79,7 @@ def with_data(cluster: Cluster) -> set[str]:
 def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
     """Raise CitadelleError when members of etcd would start beside others that know them not.
 
-    One by one, `nodes.add` has a quorum that serves take them in, unless there is a ``reason``.
+    One by one, `join.add` has a quorum that serves take them in, unless there is a ``reason``.
     """
     known = with_data(cluster)
     if known & {*cluster.etcd} and (new := [node for node in cluster.etcd if node not in known]):

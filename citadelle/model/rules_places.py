@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from citadelle.model import rules_machines
+from citadelle.model import rules_machines, tuning
 from citadelle.model.endpoints import PUBLISHED
 from citadelle.model.places import KINDS, TITLES, Node, refusal
 from citadelle.model.topology import Topology, address_share
@@ -281,4 +281,5 @@ WARNED = (
     _preferred_datacenter_alone_takes_over,
     _entrances_are_near,
     _synchronous_link_costs,
+    lambda topology: tuning.oversized(topology.settings),
 )

@@ -9,7 +9,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from citadelle.model import rules, pg_values, tuning
+from citadelle.model import pg_values, rules, tuning
 from citadelle.model.located import Machine
 from citadelle.model.places import kind_of
 from citadelle.model.settings import Settings

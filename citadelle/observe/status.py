@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from datetime import date
 from typing import Any
@@ -66,6 +67,10 @@ class Status:
     # What needs a person, each with its command (French); and the nodes with damaged pages.
     causes: list[str] = field(default_factory=list)
     damaged: list[str] = field(default_factory=list)
+    # What the engine says of each container.
+    inspected: dict[str, dict[str, Any]] = field(default_factory=dict, repr=False)
+    # That changes wait, or that the cluster has drifted (French).
+    pending: list[str] = field(default_factory=list)
 
     @property
     def leader(self) -> str | None:
@@ -151,6 +156,16 @@ class Status:
             found.append(NO_STANDBY)
         return found
 
+    def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
+        """Return itself; CitadelleError when it has other problems than ``but``.
+
+        With ``complete`` false, containers that this version adds to nodes may be absent.
+        """
+        found = self.problems(() if complete else self.new_containers)
+        if problems := "; ".join(problem for problem in found if problem not in but):
+            raise CitadelleError(f"Cluster pas sain, rien de plus n'est touché : {problems}")
+        return self
+
     def warnings(self) -> list[str]:
         """Return what will need somebody, in French: choices of places, refused clients, ends."""
         return [
@@ -158,6 +173,7 @@ class Status:
             *self.crowded,
             *backups.warnings(self.topology, self.saved),
             *self.unfinished,
+            *self.pending,
             *filter(None, [self.expiry, self.unkept]),
         ]
 
@@ -185,6 +201,7 @@ class Status:
             "backups": repository.as_json(self.saved),
             "problems": self.problems(),
             "warnings": self.warnings(),
+            "pending_changes": bool(self.pending),
             "silent_machines": [*self.silent],
         }
 
@@ -222,15 +239,21 @@ def health(cluster: Cluster) -> Status:
             _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
         ),
         silent=silent,
+        inspected=found,
         running=containers.images(cluster.topology, found),
     )
 
 
-def observe(cluster: Cluster) -> Status:
-    """Look at every component once."""
-    seen = health(cluster)
-    saved = repository.observe(cluster.topology, seen.leader)
+def observe(cluster: Cluster, seen: Status | None = None) -> Status:
+    """Look at every component once; ``seen`` is its health, if the caller has it."""
+    seen = seen or health(cluster)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
+    with ThreadPoolExecutor() as pool:
+        kept = pool.submit(repository.observe, cluster.topology, seen.leader)
+        seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
+        packages = pool.submit(freshness.as_of, cluster.home, seen.running)
+        crowded = list(_crowded(cluster, balancers))
+    saved = kept.result()
     try:
         keys = dcs.read(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
@@ -239,10 +262,10 @@ def observe(cluster: Cluster) -> Status:
         keys, causes = dcs.Keys(), [diagnosis.ETCD_LOST] if blank else []
     return replace(
         seen,
-        seconds=lag.seconds(cluster.topology, seen.leader),
-        crowded=list(_crowded(cluster, balancers)),
+        seconds=seconds.result(),
+        crowded=crowded,
         expiry=pki.expiry(cluster),
-        packages=freshness.as_of(cluster.home, seen.running),
+        packages=packages.result(),
         watched=keys.below("succession/"),
         # Under an alarm, no key is written any more: they say nothing of now.
         causes=[] if any(member.alarm for member in seen.etcd) else causes,

@@ -139,7 +139,7 @@ def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
     verb = "a expiré" if first.days_left < 0 else "expire"
     return (
         f"{quantity(len(ending), 'certificat')} à renouveler, le premier {verb} le "
-        f"{first.expiry:%d/%m/%Y} : « invoke certs roll »."
+        f"{first.expiry:%d/%m/%Y} : « invoke certs.renew »."
     )
 
 

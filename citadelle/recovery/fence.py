@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from citadelle.apply import recreate
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.located import Machine
@@ -62,7 +62,7 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     # Who writes first; thawed, a frozen one would go on for the time of a stop.
     writers = {topology.container(node) for node in topology.pg}
     if gentle := [name for name in _running(names) if name in writers]:
-        engine.docker("stop", f"--time={recreate.STOP_SECONDS}", *gentle, seconds=ENGINE_SECONDS)
+        engine.docker("stop", f"--time={lifecycle.STOP_SECONDS}", *gentle, seconds=ENGINE_SECONDS)
     if rest := _running(names, paused=True):
         engine.docker("kill", *rest, seconds=ENGINE_SECONDS)
 

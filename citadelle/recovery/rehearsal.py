@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
-from citadelle.apply import recreate, volumes
+from citadelle.apply import planning, volumes
 from citadelle.backup import backups
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
@@ -39,7 +39,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     """
     backups.require(cluster.topology)
     # The copy runs on the images of now, then on those of the new version made beside them.
-    recreate.refuse_pending(cluster)
+    planning.refuse_pending(cluster)
     new = upgrade.of_version(cluster, version)
     upgrade.ready(new, steps)
     node = f"{cluster.topology.backup[0]}-version"

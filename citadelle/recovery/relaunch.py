@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from citadelle.apply import lifecycle, nodes, pause, volumes
+from citadelle.apply import join, lifecycle, pause, volumes
 from citadelle.apply.pause import Pause
 from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
@@ -107,7 +107,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
     Its synchronous replica has everything, and leads if it has died. If only we do not reach it,
     or another node took over, whoever leads still does.
     """
-    left = nodes.without(old, containers.silent(old, old.topology.nodes))
+    left = join.without(old, containers.silent(old, old.topology.nodes))
     stopped = containers.health(left)[change.kept] not in containers.RUNNING
 
     def missing() -> str | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from datetime import UTC, datetime
 
-from citadelle.apply import lifecycle, recreate, roll, volumes
+from citadelle.apply import lifecycle, planning, volumes
 from citadelle.apply.pause import Pause
 from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.backup import backups
@@ -22,7 +22,7 @@ from citadelle.databases import collations
 from citadelle.deploy import containers, image_build, images, validate
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
-from citadelle.observe import major
+from citadelle.observe import major, status
 from citadelle.observe.major import Change, Stage
 from citadelle.recovery import freshen, relaunch
 from citadelle.recovery.pg_upgrade import Files
@@ -113,7 +113,7 @@ def back(cluster: Cluster, steps: Steps) -> None:
                 f"{change.kept} n'a plus les données de PostgreSQL {change.before}."
             )
         if change.stage is Stage.KEPT:
-            recreate.refuse_pending(cluster)
+            planning.refuse_pending(cluster)
         change = dataclasses.replace(change, stage=Stage.BACK)
     image_build.build(old, steps)
     # PG_SETTINGS may have what only the newer version knows.
@@ -180,11 +180,11 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     before, new = cluster.settings.pg_major, of_version(cluster, version)
     if int(version) <= int(before):
         raise CitadelleError(f"Les données sont déjà de PostgreSQL {before}.")
-    recreate.refuse_pending(cluster)
+    planning.refuse_pending(cluster)
     # First: who leads may be another one after a build of some minutes.
     ready(new, steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
-        seen = roll.require(cluster)
+        seen = status.health(cluster).require()
         kept = next(m.name for m in seen.members if m.role == "sync_standby")
         leader = str(seen.leader)
         size = int(postgres.run_sql(cluster.topology, leader, SIZE))

@@ -43,7 +43,7 @@ class Collector:
         self.place = directory / "sent"
         self.context = ssl.create_default_context(cafile=str(tls / "ca-syslog.crt"))
         self.context.minimum_version = ssl.TLSVersion.TLSv1_3
-        self.context.load_cert_chain(tls / "syslog-client.crt", tls / "syslog-client.key")
+        self.identity = tls / "syslog-client.crt", tls / "syslog-client.key"
 
     def run(self) -> NoReturn:
         """Send what there is, for ever; say what keeps it from that."""
@@ -59,6 +59,8 @@ class Collector:
 
     def _connected(self) -> ssl.SSLSocket:
         place = (self.settings["address"], self.settings.getint("port"))
+        # For each connection: it may have been renewed.
+        self.context.load_cert_chain(*self.identity)
         raw = socket.create_connection(place, SEND_SECONDS)
         return self.context.wrap_socket(raw, server_hostname=self.settings["name"])
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import http.client
 import json
-import ssl
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any
 import psycopg
 import yaml
 from psycopg.rows import DictRow, dict_row
+from succession.others import tls
 
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 PGDATA = Path("/var/lib/citadelle/pgdata")
@@ -38,8 +38,7 @@ class Node:
         self.archives: bool = postgresql["parameters"]["archive_mode"] == "on"
         self._port = postgresql["listen"].rpartition(":")[2]
         self._accounts = postgresql["authentication"]
-        self._tls = ssl.create_default_context(cafile=ctl["cacert"])
-        self._tls.load_cert_chain(ctl["certfile"], ctl["keyfile"])
+        self._files = ctl["cacert"], ctl["certfile"], ctl["keyfile"]
 
     def connect(self, seconds: int = ANSWER_SECONDS) -> Connection:
         """Log in to the local PostgreSQL."""
@@ -76,7 +75,8 @@ class Node:
         """Return the status of a GET to Patroni, or of an ``order``."""
         rest = self.settings["restapi"]
         port = int(rest["listen"].rpartition(":")[2])
-        way = http.client.HTTPSConnection(host, port, timeout=ANSWER_SECONDS, context=self._tls)
+        context = tls(*self._files)
+        way = http.client.HTTPSConnection(host, port, timeout=ANSWER_SECONDS, context=context)
         with closing(way):
             if order is None:
                 way.request("GET", path)

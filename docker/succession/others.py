@@ -10,6 +10,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -35,14 +36,26 @@ def touched_within(path: Path, seconds: float) -> bool:
     return path.exists() and time.time() - path.stat().st_mtime < seconds
 
 
+def tls(authority: str, certificate: str, key: str) -> ssl.SSLContext:
+    """Return a client's context, made anew when its certificate has been renewed."""
+    changed = max(Path(name).stat().st_ctime_ns for name in (certificate, key))
+    return _context(authority, certificate, key, changed)
+
+
+@lru_cache(maxsize=4)
+def _context(authority: str, certificate: str, key: str, _changed: int) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=authority)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
 class Etcd:
     """etcd's JSON gateway with Patroni's own user; when a member fails, the next one."""
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self.hosts = deque[str](settings["hosts"])
         self.login = {"name": settings["username"], "password": settings["password"]}
-        self.tls = ssl.create_default_context(cafile=settings["cacert"])
-        self.tls.load_cert_chain(settings["cert"], settings["key"])
+        self.files = settings["cacert"], settings["cert"], settings["key"]
         self.connection: http.client.HTTPSConnection | None = None
         self.token, self.expires = "", 0.0
 
@@ -66,7 +79,7 @@ class Etcd:
         if self.connection is None:
             name, _, port = self.hosts[0].rpartition(":")
             self.connection = http.client.HTTPSConnection(
-                name, int(port), timeout=ANSWER_SECONDS, context=self.tls
+                name, int(port), timeout=ANSWER_SECONDS, context=tls(*self.files)
             )
             self.connection.connect()
             self.connection.sock.settimeout(ETCD_SECONDS)
@@ -92,13 +105,12 @@ class Nodes:
             int(settings[part]["connect_address"].rpartition(":")[2])
             for part in ("restapi", "postgresql")
         )
-        self.tls = ssl.create_default_context(cafile=settings["ctl"]["cacert"])
-        self.tls.load_cert_chain(settings["ctl"]["certfile"], settings["ctl"]["keyfile"])
+        self.files = [settings["ctl"][name] for name in ("cacert", "certfile", "keyfile")]
 
     def ask(self, node: str, path: str) -> str:
         """Return why a node does not serve as asked, in French; empty when it does."""
         connection = http.client.HTTPSConnection(
-            node, self.rest, timeout=ANSWER_SECONDS, context=self.tls
+            node, self.rest, timeout=ANSWER_SECONDS, context=tls(*self.files)
         )
         try:
             connection.request("GET", path)

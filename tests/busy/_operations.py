@@ -1,5 +1,7 @@
 """Anything that an operator does, as a fault that can be played under load."""
 
+from citadelle.clients import postgres
+from citadelle.deploy import containers as deployed
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.fault import Fault
 from tests.operator import invoke
@@ -24,3 +26,14 @@ def succeed(cluster, *task, stdin=""):
 def felt(outcome, kind):
     """Return what one kind of client went through."""
     return next(client for client in outcome.mixed.clients if client.name == kind)
+
+
+def starts(cluster):
+    """Return when each container was started."""
+    found = deployed.inspected(cluster)
+    return {name: found[name]["State"]["StartedAt"] for name in cluster.topology.container_names}
+
+
+def shown(cluster, name):
+    """Return the values that a parameter has on the nodes."""
+    return {postgres.run_sql(cluster.topology, n, f"SHOW {name}").strip() for n in cluster.pg}

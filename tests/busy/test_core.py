@@ -6,17 +6,17 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from citadelle.apply import listeners, planning
 from citadelle.backup import repository
-from citadelle.clients import connect, postgres
+from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.prove.chaos import drills, run
 from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
-from tests.busy._operations import COMMAND_SECONDS, felt, operation, succeed
-from tests.operator import change_env, invoke
-from tests.resilience._clients import served_during
+from tests.busy._operations import felt, operation, shown, starts, succeed
+from tests.operator import change_env
 
 pytestmark = pytest.mark.disruptive
 
@@ -34,45 +34,41 @@ def test_failover(under_load):
     assert (felt(outcome, "transaction").lost, felt(outcome, "bulk").lost) == (0, 0)
 
 
-class TestRollingChange:
-    """A setting that needs a restart, applied node by node."""
+def test_reload_cuts_nobody(mixed, under_load):
+    """A reloadable setting and every leaf certificate: no restart, no error on any port."""
+    cluster, said = mixed.cluster, []
 
-    @pytest.fixture(scope="class")
-    @staticmethod
-    def rolled(mixed, under_load):
-        """The verdict, and how `roll` ended."""
-        home, ended = mixed.cluster.home, []
+    def change(_field):
+        change_env(cluster.home, PG_SETTINGS="work_mem = '9 MB'")
+        said.append(succeed(cluster, "up"))
+        succeed(cluster, "rotate", "--certificates")
 
-        def roll(_field):
-            change_env(home, PG_SETTINGS="wal_buffers=6MB")
-            ended.append(invoke(home, "roll", "--pending", seconds=COMMAND_SECONDS))
-            print(ended[0].stdout, ended[0].stderr)
+    before = starts(cluster)
+    outcome = under_load(operation("reload", change))
 
-        return under_load(operation("roll", roll)), ended[0]
+    assert outcome.failures() == []
+    assert starts(cluster) == before
+    assert [client.errors for client in outcome.mixed.clients if client.errors] == []
+    assert (outcome.pooled.errors, outcome.direct.errors) == ({}, {})
+    assert shown(cluster, "work_mem") == {"9MB"}
+    assert "work_mem = 9MB" in said[0]
+    assert [p for c in cluster.topology.containers if (p := listeners.outdated(cluster, c))] == []
 
-    def test_verdict(self, rolled):
-        """Whether it ends or gives up, no pooled transaction fails."""
-        outcome, done = rolled
 
-        assert outcome.failures() == []
-        assert "de retour, cluster sain" in done.stdout, done.stderr
-        assert outcome.pooled.errors == felt(outcome, "transaction").errors == {}
+def test_rolling_change(mixed, under_load):
+    """A setting that needs a restart reaches the primary too, past overlapping transactions."""
+    cluster = mixed.cluster
 
-    @pytest.mark.xfail(raises=AssertionError, reason="la bascule renonce si une transaction dure")
-    def test_it_ends(self, rolled):
-        """The primary too gets the change."""
-        assert rolled[1].returncode == 0, rolled[1].stderr
+    def change(_field):
+        change_env(cluster.home, PG_SETTINGS="wal_buffers=6MB")
+        succeed(cluster, "up")
 
-    @pytest.mark.usefixtures("rolled")
-    def test_it_resumes_under_short_transactions(self, mixed):
-        """The value is then in force on every node."""
-        cluster = mixed.cluster
-        seen = served_during(cluster, COMMAND_SECONDS, "roll", "--pending")
+    outcome = under_load(operation("up", change))
 
-        assert seen.done.returncode == 0, seen.done.stdout + seen.done.stderr
-        assert (seen.writers.problems(), seen.writers.errors) == ([], ())
-        for node in cluster.pg:
-            assert postgres.run_sql(cluster.topology, node, "SHOW wal_buffers") == "6MB\n"
+    assert outcome.failures() == []
+    assert outcome.pooled.errors == felt(outcome, "transaction").errors == {}
+    assert shown(cluster, "wal_buffers") == {"6MB"}
+    assert planning.make(Cluster.load(cluster.home)).actions == []
 
 
 def test_point_in_time_restore(mixed):

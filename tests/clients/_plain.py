@@ -9,12 +9,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
+from citadelle.databases import accounts
 from citadelle.deploy import images
 from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import Certificate
 from citadelle.model.roles import UID, Role
-from citadelle.operate import accounts
 from tests.probes import minted
 
 # Even a killed run leaves nothing for long.

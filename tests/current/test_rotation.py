@@ -10,12 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle import pki
-from citadelle.apply import pause, rotation
+from citadelle.apply import executor, pause, planning, rotation
+from citadelle.apply.node_restart import Roll
 from citadelle.clients import etcd_users
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import delivery
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
@@ -52,6 +52,11 @@ class Rotated:
     readers: Result
 
 
+def apply(cluster):
+    """As `invoke rotate` does."""
+    executor.run(Roll(cluster))
+
+
 @pytest.fixture(scope="module")
 def rotated(arena: Cluster) -> Rotated:
     """Replace every internal password, interrupted six times, then all authorities with them.
@@ -67,8 +72,8 @@ def rotated(arena: Cluster) -> Rotated:
             with pytest.MonkeyPatch.context() as cut:
                 cut.setattr(module, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):
-                    rotation.passwords(arena)
-        rotation.everything(arena)
+                    rotation.passwords(arena, apply)
+        rotation.everything(arena, apply)
     writers, readers = (load.result for load in seen)
     return Rotated(start, secrets, authorities, identity, writers, readers)
 
@@ -104,5 +109,5 @@ def test_nothing_is_left_to_do(arena: Cluster, rotated: Rotated) -> None:
     cluster = Cluster.load(arena.home)
 
     assert status.observe(cluster).problems() == []
-    assert delivery.pending(cluster) == []
+    assert planning.make(cluster).actions == []
     assert chaos.alerts(cluster, rotated.start) == {}

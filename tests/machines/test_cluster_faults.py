@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle import pki
-from citadelle.apply import etcd_leader, nodes
+from citadelle.apply import etcd_leader, join
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
@@ -127,7 +127,7 @@ def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
     def refused() -> str | None:
         """Patroni takes a while to forget who died."""
         try:
-            return None if nodes.joining(replaced) else "un « up » ordinaire"
+            return None if join.joining(replaced) else "un « up » ordinaire"
         except CitadelleError as error:
             return str(error)
 

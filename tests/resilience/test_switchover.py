@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+import psycopg
 import pytest
 
 from citadelle.apply import deadman, lifecycle
@@ -20,14 +21,14 @@ from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.result import Result
 from citadelle.prove.stress.run import running
 from tests.laboratory import PGBOUNCER
-from tests.operator import argv, environment, invoke
+from tests.operator import argv, environment, invoke, started
+from tests.resilience._clients import served
 
 # Steps of the command by their first words, and whether its clients are held when each begins.
 STEPS = (
     ("Vérifications", False),
-    ("Points de contrôle", False),
     ("Consoles et garde", False),
-    ("PAUSE", False),
+    ("Fin des transactions longues", False),
     ("Bascule par Patroni", True),
     ("Répartiteurs : écritures", True),
     ("Répartiteurs : lectures", True),
@@ -37,6 +38,7 @@ STEPS = (
 MARGIN_SECONDS = 1.0
 # Load before and after, so that the longest gap is that of the switchover.
 AROUND_SECONDS = 3.0
+WRITES_MEANWHILE = 10
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -166,12 +168,47 @@ def test_long_transaction_makes_it_give_up(settled: Place, arena: Cluster) -> No
     with connect.connection(arena, "pooled") as client:
         client.execute("BEGIN")
         client.execute("SELECT 1")
-        done = invoke(arena.home, "switchover")
+        done = invoke(arena.home, "switchover", "--wait", "3")
         after = place(arena)
         row = client.execute("SELECT 2").fetchone()
         client.execute("COMMIT")
     assert (done.returncode, after, held(arena), row) == (2, settled, [], (2,))
-    assert "PAUSE impossible" in done.stderr
+    s = arena.settings
+    assert f"base {s.app_database}, rôle {s.app_user}, depuis" in done.stderr
+
+
+@pytest.mark.parametrize("service", ["pooled", "pooled_ro", "rw"])
+def test_long_transaction_is_waited_for(settled, arena, service):
+    """It commits, and short clients of the same database go on meanwhile."""
+    with connect.connection(arena, service) as long, served(arena) as (writers, _):
+        long.execute("BEGIN")
+        long.execute("SELECT pg_sleep(3)")
+        with started(arena.home, "switchover") as command:
+            command.until("Transactions longues attendues")
+            for _ in range(WRITES_MEANWHILE):
+                connect.write(arena, "pooled")
+                steady(0.5)
+            assert place(arena) == settled
+            long.execute("COMMIT")
+            assert command.end() == 0
+
+    assert place(arena).leader != settled.leader
+    assert (writers.result.errors, writers.result.verdict.lost) == ((), 0)
+
+
+def test_long_transaction_is_ended_on_request(settled, arena):
+    """It alone sees an error, and is named."""
+    with connect.connection(arena, "pooled") as long, served(arena) as (writers, _):
+        long.execute("BEGIN")
+        long.execute("CREATE TABLE never ()")
+        done = invoke(arena.home, "switchover", "--terminate-after", "2")
+        with pytest.raises(psycopg.OperationalError):
+            long.execute("COMMIT")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "Transactions arrêtées" in done.stdout
+    assert place(arena).leader != settled.leader
+    assert writers.result.errors == ()
 
 
 def test_asynchronous_target_is_refused(settled: Place, arena: Cluster) -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from citadelle.apply import roll, switchover
+from citadelle.apply import executor, switchover
+from citadelle.apply.node_restart import Roll
+from citadelle.apply.rollout import Scope
 from citadelle.base.progress import Steps
 from citadelle.prove.chaos import containers
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
@@ -17,7 +19,8 @@ def _switch_over(field: Field) -> None:
 
 
 def _roll(field: Field) -> None:
-    field.notes += roll.run(field.cluster).notes
+    executor.run(roll := Roll(field.cluster), Scope(force=True))
+    field.notes += roll.notes
 
 
 FAULTS = (

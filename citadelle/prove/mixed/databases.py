@@ -7,19 +7,18 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
-from citadelle.apply import lifecycle, recreate, roll
+from citadelle.apply import executor, planning
+from citadelle.apply.node_restart import Roll
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import connect, engine, postgres
+from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import compose, delivery
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Role
 from citadelle.model.variables import WORKLOAD_DATABASES, Secret
-from citadelle.observe import journal
+from citadelle.observe import journal, status
 
 REPORTS, BATCHES = WORKLOAD_DATABASES
 NAMES = " et ".join(WORKLOAD_DATABASES)
@@ -73,7 +72,7 @@ def provisioned(cluster: Cluster, operator_lock: OperatorLock = nullcontext) -> 
 
 
 def _add(cluster: Cluster) -> Databases:
-    roll.healthy(cluster)
+    status.health(cluster).require()
     cluster = _declare(cluster, WORKLOAD_DATABASES)
     leader = Patroni(cluster).require_leader()
     passwords = {name: Secret(env.draw()) for name in WORKLOAD_DATABASES}
@@ -105,22 +104,9 @@ def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
 def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
     """Put these beside the operator's databases, by a reload; return the cluster as it is then."""
     journal.refuse(cluster.home, "Changer les bases de la charge mixte")
-    _refuse_pending(cluster)
+    planning.refuse_pending(cluster)
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
     env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})
     cluster = Cluster.load(cluster.home)
-    readers = [c for c in cluster.topology.readers if c.role in (Role.PG, Role.PGBOUNCER)]
-    delivery.deliver(cluster, compose.image(cluster, "pod"), readers)
-    accounts.ensure_schema(cluster.topology, Patroni(cluster).require_leader())
-    lifecycle.read_rules(cluster)
+    executor.online(Roll(cluster))
     return cluster
-
-
-def _refuse_pending(cluster: Cluster) -> None:
-    """Raise CitadelleError for any change that the reload would apply on its way."""
-    recreate.refuse_pending(cluster)
-    leader = Patroni(cluster).require_leader()
-    (node,) = (c for c in cluster.topology.containers if c.name == leader)
-    rules = engine.execute(cluster.topology.container(leader), "cat", "/etc/citadelle/pg_hba.conf")
-    if rules.encode() != delivery.files(cluster, node)["pg_hba.conf"]:
-        raise CitadelleError("Des changements attendent (pg_hba.conf) : d'abord « invoke up ».")

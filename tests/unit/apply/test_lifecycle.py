@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import lifecycle, moves, workstations
+from citadelle.apply import applied, lifecycle, moves
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -18,8 +18,9 @@ from tests.unit import factory
 def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """What was done, in order; nothing is, really."""
     found: list[str] = []
+    monkeypatch.setattr(lifecycle, "_running", lambda _: set())
     monkeypatch.setattr(preflight, "check", lambda *_: None)
-    monkeypatch.setattr(workstations, "refuse_older", lambda *_: None)
+    monkeypatch.setattr(applied, "refuse_older", lambda *_: None)
     monkeypatch.setattr(image_build, "take_running", lambda *_: None)
     monkeypatch.setattr(image_build, "build", lambda *_: None)
     monkeypatch.setattr(images, "name", lambda *_: "image")

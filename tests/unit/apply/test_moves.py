@@ -9,10 +9,7 @@ import pytest
 from citadelle import pki
 from citadelle.apply import moves
 from citadelle.base.workspace import Home
-from citadelle.clients import engine
-from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HOLDERS
 from tests.unit import factory
 
 FINGERPRINT = "0123456789abcdef"
@@ -61,36 +58,3 @@ def test_another_cluster(tmp_path: Path, name: str) -> None:
     """What another cluster left in this home says nothing of this one."""
     cluster = ran(tmp_path, ETCD_PEER_PORT="4", **{name: "autre"})
     assert moves.old_etcd(cluster) is None
-
-
-@pytest.fixture
-def loaded(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
-    """By container: the packet filter that the kernel got; pg2's pod is down."""
-    found: dict[str, str] = {}
-
-    def execute(name: str, *_argv: str, stdin: bytes) -> str:
-        found[name.removeprefix("citadelle-")] = stdin.decode()
-        return ""
-
-    words = dict.fromkeys(factory.CLUSTER.topology.container_names, "healthy")
-    monkeypatch.setattr(containers, "health", lambda _: words | {"pg2-net": "exited"})
-    monkeypatch.setattr(pki, "authorities", lambda _: {})
-    monkeypatch.setattr(engine, "execute", execute)
-    return found
-
-
-def test_filters_of_before_are_replaced(tmp_path: Path, loaded: dict[str, str]) -> None:
-    """Where they run; a pod that starts reads its own."""
-    cluster = ran(tmp_path, FILTERS="de trois nœuds")
-    moves.filter_anew(cluster)
-
-    assert set(loaded) == {*HOLDERS} - {"pg2-net"}
-    assert "delete table inet citadelle" in loaded["pg1-net"]
-
-
-def test_same_filters_are_left_alone(tmp_path: Path, loaded: dict[str, str]) -> None:
-    """As they are when nobody joined."""
-    topology = factory.CLUSTER.topology
-    moves.filter_anew(ran(tmp_path, FILTERS=compose.remembered(topology, {})["FILTERS"]))
-
-    assert loaded == {}

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from citadelle.apply.drain import Wait
 from citadelle.apply.pause import paused
+from citadelle.apply.transactions import Patience
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -19,6 +21,7 @@ from tests.unit.factory import CLUSTER
 from tests.unit.fake_poolers import DATABASES, Scene
 
 HOME = Home(Path("nowhere"))
+IMPATIENT = Wait(Patience(0))
 EVERYTHING = len(PGBOUNCER) * len(DATABASES)
 
 
@@ -60,7 +63,7 @@ def test_late_pause_resumes_all(scene: Scene, monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr(pgbouncer, "give", give)
     expected = f"{PGBOUNCER[-1]}/app_ro .plus de 2 s.*Rien n'a été changé"
-    with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps()):
+    with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps(), wait=IMPATIENT):
         scene.events.append("body")
 
     assert scene.paused == set()
@@ -74,7 +77,10 @@ def test_order_that_never_came_is_no_problem(scene: Scene, monkeypatch: pytest.M
         return list(orders)
 
     monkeypatch.setattr(pgbouncer, "give", nothing)
-    with pytest.raises(CitadelleError, match="PAUSE impossible"), paused(CLUSTER, Steps()):
+    with (
+        pytest.raises(CitadelleError, match="PAUSE impossible"),
+        paused(CLUSTER, Steps(), wait=IMPATIENT),
+    ):
         pass
 
     assert verbs(scene)[-1] == "disarm"

@@ -48,7 +48,6 @@ def test_ready_standby_is_accepted() -> None:
         ({"lag": LAG_BYTES + 1}, "est en retard"),
         ({"replay_lag": LAG_BYTES + 1}, "est en retard"),
         ({"tags": {"nofailover": True}}, "n'est jamais promu"),
-        ({"pending_restart": True}, "attend un redémarrage"),
     ],
 )
 def test_standby_that_is_not_ready(changes: dict[str, Any], reason: str) -> None:

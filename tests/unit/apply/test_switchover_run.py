@@ -107,7 +107,7 @@ def index(cluster: Cluster, event: str) -> int:
 def test_order(cluster: Cluster) -> None:
     """Everything that takes time comes before clients wait."""
     run(cluster)
-    steps = ("CHECKPOINT", "arm", "PAUSE", "switchover", "RESUME", "disarm")
+    steps = ("arm", "CHECKPOINT", "PAUSE", "switchover", "RESUME", "disarm")
 
     assert [index(cluster, s) for s in steps] == sorted(index(cluster, s) for s in steps)
 

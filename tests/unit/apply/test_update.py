@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 import pytest
 
-from citadelle.apply import roll, update
+from citadelle.apply import executor, update
+from citadelle.apply.node_restart import Roll
 from citadelle.apply.update import News
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -66,10 +67,10 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(packages, "installed_in", found.installed_in)
     monkeypatch.setattr(packages, "newer", found.ask)
     monkeypatch.setattr(freshness, "confirm", lambda *_: found.events.append("à jour"))
-    monkeypatch.setattr(roll, "require", lambda *_, **_k: found.events.append("sain"))
+    monkeypatch.setattr(executor, "prepare", lambda _: None)
+    monkeypatch.setattr(executor, "rolling_only", lambda *_, **_k: found.events.append("sain"))
     monkeypatch.setattr(image_build, "renew", lambda *_: found.events.append("images"))
-    monkeypatch.setattr(roll, "run", lambda *_, **__: found.events.append("machines"))
-    monkeypatch.setattr(roll, "show", lambda _: None)
+    monkeypatch.setattr(executor, "run", lambda *_, **__: found.events.append("machines"))
     monkeypatch.setattr(update, "remove_old", found.tidy)
     monkeypatch.setattr(image_build, "take_running", lambda *_: None)
     return found
@@ -79,7 +80,7 @@ def done(scene: Scene, cluster: Cluster) -> list[str]:
     """Return what an update does."""
     news = update.look(cluster, Steps())
     if news:
-        update.run(cluster, Steps(), news, 1)
+        update.run(Roll(cluster), news)
     return scene.events
 
 
@@ -153,7 +154,7 @@ def test_sick_cluster_is_not_touched(
         raise CitadelleError("Cluster pas sain")
 
     scene.newer = {FIX}
-    monkeypatch.setattr(roll, "require", refuse)
+    monkeypatch.setattr(executor, "rolling_only", refuse)
     with pytest.raises(CitadelleError, match="pas sain"):
         done(scene, ready)
     assert scene.events == []

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from citadelle.apply import workstations
+from citadelle.apply import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import etcd_users
@@ -26,10 +26,11 @@ def test_cluster_that_another_operator_changed(
     container = {"State": {"Status": "running"}}
     monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(etcd_users, "refuses_root", lambda *_: refuses)
+    monkeypatch.setattr(applied, "read", lambda _: None)
     monkeypatch.setattr(Patroni, "major", lambda *_: major)
 
     with pytest.raises(CitadelleError, match=said) if said else nullcontext():
-        workstations.refuse_older(ready)
+        applied.refuse_older(ready)
 
 
 def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import pytest
 from invoke.context import Context
-from invoke.exceptions import Exit
 
 from citadelle.base.workspace import Home
 from citadelle.commands import shared, tune
@@ -37,12 +35,11 @@ def test_written_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     assert (chosen["datestyle"], chosen["max_parallel_workers"]) == ("iso, mdy", "16")
 
 
-@pytest.mark.parametrize("chosen", ['"jit=off;\napp.a=1"', "\"jit=off; app.a='1 #2'\""])
+@pytest.mark.parametrize("chosen", ["jit=off; app.a=1", "jit=off; app.a='1 #2'"])
 def test_file_stays_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> None:
-    """Written or not, with what one line of it cannot say plainly."""
+    """The operator's own settings stay, also those that need quotes."""
     home = home_with(tmp_path, monkeypatch, chosen)
     before = {*Cluster.load(home).settings.pg_settings}
-    with contextlib.suppress(Exit):
-        tune.tune(Context(), write=True)
+    tune.tune(Context(), write=True)
 
     assert before <= {*Cluster.load(home).settings.pg_settings}

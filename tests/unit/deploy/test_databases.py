@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from citadelle.deploy import delivery, render
+from citadelle.deploy import reloadable, render
+from citadelle.deploy.reloadable import Effect
 from citadelle.model.roles import Role
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
@@ -40,7 +41,7 @@ def test_nothing_restarts(container: object) -> None:
     one, more = (render.files(factory.topology(**c), container, "") for c in ({}, MORE))
     changed = {path for path in more if one[path] != more[path]}
 
-    assert changed <= {*delivery.RELOADED.get(container.role, ())}
+    assert all(reloadable.effect(container.role, path) is not Effect.RESTART for path in changed)
 
 
 @pytest.mark.parametrize("name", ["app", "app_ro", "replicator", "monitoring", "citadelle_backup"])

@@ -52,17 +52,6 @@ def test_digest_changes_with_anything(other: dict[str, bytes]) -> None:
     assert delivery.digest(other) != delivery.digest(CONTENT)
 
 
-def test_digests_are_those_of_the_files(ready: Cluster) -> None:
-    """One for each reader, of what it reads at its start only."""
-    content = {c: delivery.files(ready, c) for c in READERS}
-    for reader, found in content.items():
-        for path in delivery.RELOADED.get(reader.role, ()):
-            del found[path]
-    expected = {c.name: delivery.digest(found) for c, found in content.items()}
-
-    assert delivery.digests(ready) == expected
-
-
 def test_pg_hba_alone_replaces_no_container(ready: Cluster) -> None:
     """It is read again by a running PostgreSQL; anything else of a pod is not."""
     line = "hostssl app rapports 192.0.2.0/24 scram-sha-256"

@@ -17,11 +17,11 @@ from psycopg.conninfo import make_conninfo
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
+from citadelle.databases import accounts
 from citadelle.deploy import compose, render, secret_scan
 from citadelle.model import env, env_file
 from citadelle.model.credentials import LENT, held_by
 from citadelle.model.roles import Role
-from citadelle.operate import accounts
 from citadelle.prove.audit import run
 from tests.unit import factory
 from tests.unit.env_files import refusal, write_env

@@ -1,0 +1,221 @@
+"""What the cluster remembers of its changes, in etcd: which files, by whom, when; no secret.
+
+A workstation remembers which files it last applied. If the cluster has had others since, and they
+are not those that lie here, applying these would undo somebody's work.
+"""
+
+from __future__ import annotations
+
+import base64
+import getpass
+import hashlib
+import hmac
+import json
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any
+
+from citadelle.apply.actions import Change
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, Home
+from citadelle.clients import etcd, etcd_users
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers, images
+from citadelle.model import env_file
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import FIELDS, MAJOR
+from citadelle.model.variables import Secret
+from citadelle.observe import major
+
+# Outside Patroni's prefix: only root reads or writes it.
+KEY = "/citadelle/applied"
+HISTORY = 50
+CERTIFICATES = "certificats"
+# Before the keyed digest that stands for a secret.
+HIDDEN = "secret:"
+# Each workstation's own business; its address may hold a password.
+LOCAL = ("DEBIAN_MIRROR",)
+# In the workstation's memory: the operator has chosen these files over any others.
+OVERWRITE = "*"
+CATCH_UP = (
+    "Prenez ses fichiers : « invoke vault.export » là-bas, « invoke vault.import » ici dans un "
+    "clone neuf de la même version."
+)
+
+
+@dataclass(frozen=True)
+class Record:
+    """The inputs last applied, the changes so far (oldest first), and the files reloaded.
+
+    ``reloaded`` is, by ``container/path``, the ctime of the file that was last read back.
+    """
+
+    inputs: Mapping[str, str]
+    history: Sequence[Mapping[str, Any]]
+    reloaded: Mapping[str, float]
+
+
+def inputs(cluster: Cluster) -> dict[str, str]:
+    """Return all that a workstation brings to the cluster, by name."""
+    settings, places = cluster.settings, cluster.topology.places
+    typed = env_file.with_defaults(env_file.read(cluster.home.env_file).values)
+    found = {}
+    for name in FIELDS.keys() - LOCAL:
+        value = getattr(settings, name.lower())
+        if isinstance(value, Secret):
+            key = settings.backup_key.reveal().encode()
+            found[name] = HIDDEN + hmac.digest(key, value.reveal().encode(), "sha256").hex()[:16]
+        else:
+            found[name] = typed.get(name, "")
+    for node in places.nodes:
+        machine = places.machine(node.name).address
+        priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
+        found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
+    certificates = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/*.crt")))
+    templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
+    return found | {
+        "datacenters": ", ".join(places.datacenters),
+        CERTIFICATES: _digest(b"".join(certificates)),
+        "version de Citadelle": _digest(
+            b"".join(templates) + images.tag(cluster.topology, "").encode()
+        ),
+    }
+
+
+def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]:
+    """Return what differs; of a secret, only that it does."""
+    found = []
+    for name in sorted(before.keys() | after.keys()):
+        old, new = before.get(name, ""), after.get(name, "")
+        if old != new:
+            hidden = old.startswith(HIDDEN) or new.startswith(HIDDEN)
+            found.append(Change(name, *(("(secret)", "(autre secret)") if hidden else (old, new))))
+    return found
+
+
+def read(cluster: Cluster) -> Record | None:
+    """Return it; None before the first change, CitadelleError when etcd does not answer."""
+    found = etcd.as_root(cluster).call("/kv/range", etcd.key_of(KEY)).get("kvs")
+    if not found:
+        return None
+    try:
+        said = json.loads(base64.b64decode(found[0]["value"]))
+        return Record(said["inputs"], said["history"], said["reloaded"])
+    except (ValueError, KeyError, TypeError):
+        return None
+
+
+def record(cluster: Cluster, only: str = "") -> None:
+    """Write down that these files, or one input, are being applied: older ones are then refused.
+
+    Raises:
+        CitadelleError: when these are older themselves.
+    """
+    before, now = read(cluster), inputs(cluster)
+    if problem := conflict(cluster, before):
+        raise CitadelleError(problem)
+    if only and before:
+        now = {**before.inputs, only: now[only]}
+    if before is None or before.inputs != now:
+        entry = {
+            "when": datetime.now(UTC).isoformat(timespec="seconds"),
+            "who": f"{getpass.getuser()}@{socket.gethostname()}",
+            "changes": [vars(one) for one in changes(before.inputs, now)] if before else [],
+        }
+        history = [*(before.history if before else ()), entry][-HISTORY:]
+        # Both, should this command die before etcd has the new one.
+        _remember(cluster.home, *_remembered(cluster.home), _identity(now))
+        _write(cluster, Record(now, history, before.reloaded if before else {}))
+    _remember(cluster.home, _identity(now))
+
+
+def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
+    """Write down the files that their readers were seen to have taken."""
+    if known := read(cluster):
+        _write(cluster, replace(known, reloaded={**known.reloaded, **reloaded}))
+
+
+def adopt(cluster: Cluster) -> None:
+    """Take the files that lie here for those last applied from here, as after a vault's import."""
+    _remember(cluster.home, _identity(inputs(cluster)))
+
+
+@contextmanager
+def overwriting(home: Home) -> Iterator[None]:
+    """Let a change made in the block replace whatever another workstation has applied."""
+    _remember(home, *_remembered(home), OVERWRITE)
+    try:
+        yield
+    finally:
+        _remember(home, *(one for one in _remembered(home) if one != OVERWRITE))
+
+
+def refuse_older(cluster: Cluster) -> None:
+    """Raise CitadelleError when somebody has changed the cluster since these files.
+
+    What does not run has nothing to say.
+    """
+    found = containers.look(cluster)[0].values()
+    if all(container["State"]["Status"] != "running" for container in found):
+        return
+    advice = f"Quelqu'un l'a changé depuis un autre poste. {CATCH_UP}"
+    if etcd_users.refuses_root(cluster):
+        raise CitadelleError(f"etcd refuse ETCD_ROOT_PASSWORD de .env. {advice}")
+    version = Patroni(cluster).major()
+    if version and version != cluster.settings.pg_major and major.load(cluster.home) is None:
+        raise CitadelleError(
+            f"{MAJOR} = {cluster.settings.pg_major}, et PostgreSQL {version} sert. {advice}"
+        )
+    try:
+        known = read(cluster)
+    except CitadelleError:  # asked again once it has a quorum
+        return
+    if problem := conflict(cluster, known):
+        raise CitadelleError(problem)
+
+
+def conflict(cluster: Cluster, known: Record | None) -> str | None:
+    """Return, in French, what these files would undo; None when they come from the cluster's."""
+    if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
+        return None
+    if not (different := changes(known.inputs, inputs(cluster))):
+        return None
+    last = known.history[-1]
+    return "\n".join(
+        [
+            f"Le cluster a été changé par {last['who']} le {shown(last)}, et les fichiers de ce "
+            "poste n'en viennent pas. Ils remettraient :",
+            *(f"  {change}" for change in different),
+            f"{CATCH_UP} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
+        ]
+    )
+
+
+def shown(entry: Mapping[str, Any]) -> str:
+    """Return when a change was made, for operators."""
+    return f"{datetime.fromisoformat(entry['when']):%d/%m/%Y à %H:%M} UTC"
+
+
+def _write(cluster: Cluster, content: Record) -> None:
+    value = base64.b64encode(json.dumps(vars(content)).encode()).decode()
+    etcd.as_root(cluster).call("/kv/put", etcd.key_of(KEY) | {"value": value})
+
+
+def _remembered(home: Home) -> list[str]:
+    return home.applied.read_text(encoding="ascii").split() if home.applied.is_file() else []
+
+
+def _remember(home: Home, *identities: str) -> None:
+    files.replace(home.applied, "\n".join(identities).encode())
+
+
+def _identity(found: Mapping[str, str]) -> str:
+    return _digest(json.dumps(found, sort_keys=True).encode())
+
+
+def _digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:16]

@@ -1,0 +1,312 @@
+"""The one way to change a cluster: plan, act, read back, plan again until nothing is left."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from citadelle import pki
+from citadelle.apply import (
+    applied,
+    etcd_leader,
+    join,
+    lifecycle,
+    node_restart,
+    plan,
+    planning,
+    reload,
+    rollout,
+    switchover,
+)
+from citadelle.apply.actions import Action, Kind
+from citadelle.apply.node_restart import Roll
+from citadelle.apply.planning import Plan
+from citadelle.apply.rollout import PENDING, Scope
+from citadelle.backup import backups
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console, plain
+from citadelle.clients import engine, etcd_users
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts, collations
+from citadelle.deploy import compose, delivery, images, reloadable, validate
+from citadelle.machines import preflight
+from citadelle.model.cluster import Cluster
+from citadelle.observe import journal
+from citadelle.observe.status import Status
+
+# A start, the changes, and what only their reload shows to need a restart; then it is stuck.
+ROUNDS = 5
+# For a promotion, after the lease; for a cluster to be healthy again before its first restart.
+ELECTION_SECONDS, HEALTH_SECONDS = 10, 30
+RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
+# Shown a plan before anything is touched; raises to refuse it.
+Approve = Callable[[Plan], None]
+
+
+def rolling_only(found: Plan) -> None:
+    """Refuse a plan that is not for a healthy cluster, node by node."""
+    for action in found.of(Kind.REPLACE_ALL):
+        raise CitadelleError(
+            f"Pas nœud par nœud : {action.reason}. « invoke up » l'applique, avec une coupure."
+        )
+    for action in found.of(Kind.START, Kind.ADD):
+        if not action.containers:
+            raise CitadelleError(
+                f"Cluster pas sain, rien de plus n'est touché : {action.target} : {action.reason}"
+                " (« invoke up »)."
+            )
+
+
+def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -> Plan:
+    """Return the plan; CitadelleError, and nothing touched, when it must not be carried out."""
+    pki.require(cluster)
+    if scope.node:
+        lifecycle.require_known(cluster.topology, scope.node)
+    try:
+        found = planning.make(cluster, scope)
+    except CitadelleError:
+        engine.require()
+        raise
+    if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
+        # As in the middle of a switchover: a moment later, nobody need be cut.
+        with suppress(CitadelleError):
+            lifecycle.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
+        found = planning.make(cluster, scope)
+    if not strays:
+        preflight.refuse_strays(cluster)
+    if found.actions:
+        preflight.check(cluster)
+        applied.refuse_older(cluster)
+    return planning.explained(cluster, found, scope)
+
+
+def run(
+    roll: Roll, scope: Scope = PENDING, approve: Approve = rolling_only, *, strays: bool = False
+) -> Status | None:
+    """Bring the cluster to what is described; with ``strays``, while a node is being removed.
+
+    Return its health when there was nothing to do.
+
+    Raises:
+        CitadelleError: before anything is touched when the plan is refused; later, naming what
+            failed. Run again, it goes on from what it finds.
+    """
+    cluster = roll.cluster
+    found = first = prepare(cluster, scope, strays=strays)
+    if not found.of(Kind.ADD):
+        journal.refuse(cluster.home, "Changer le cluster")
+    changed: dict[str, None] = {}
+    for _ in range(ROUNDS):
+        if not found.actions:
+            break
+        approve(found)
+        changed |= dict.fromkeys(one.name for action in found.actions for one in action.changes)
+        scope = _carry_out(roll, found, scope)
+        found = planning.make(cluster, scope)
+        if scope.node:  # a standby cannot lower what its primary still has
+            break
+    else:
+        raise CitadelleError(
+            f"Appliqué, et toujours pas en vigueur ({planning.targets(found.actions)}) : « invoke "
+            "plan » dit quoi, « invoke logs » pourquoi."
+        )
+    _finish(roll, found)
+    _in_force(found, changed)
+    return None if first.actions else found.observed.health
+
+
+def _finish(roll: Roll, found: Plan) -> None:
+    """See that the cluster serves, and do what follows from its state rather than from files."""
+    cluster, steps, health = roll.cluster, roll.steps, found.observed.health
+    if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
+        roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
+    if not applied.conflict(cluster, found.observed.record):
+        applied.record(cluster)
+    with steps.step("Écriture et lecture par chaque entrée"), ThreadPoolExecutor() as pool:
+        # Once every PostgreSQL has the same libraries.
+        mixed = any(action.target in cluster.pg for action in left)
+        stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
+        saved = pool.submit(backups.is_ready, cluster)
+        etcd_users.ensure_auth(cluster)
+        lifecycle.wait_entrances(cluster)
+    if not saved.result() and not mixed:
+        backups.open_repository(cluster, steps)
+        backups.ensure_first(cluster, steps)
+    if stale and stale.result():
+        collations.ensure(collations.on_primary(cluster), steps)
+    if health.better_etcd_leader:
+        etcd_leader.keep_apart(cluster, steps)
+
+
+def _in_force(found: Plan, names: Iterable[str]) -> None:
+    """Print the value that each node was just seen to have, of those that are parameters."""
+    for name in names:
+        nodes: dict[str, list[str]] = {}
+        for node, server in found.observed.servers.items():
+            if name in server.settings:
+                nodes.setdefault(server.settings[name].shown, []).append(node)
+        for value, having in nodes.items():
+            console.print(plain(f"  En vigueur : {name} = {value} ({', '.join(having)})"))
+
+
+def online(roll: Roll, *, certificates: bool = False) -> None:
+    """Do only what restarts nothing, also on a cluster that is not healthy.
+
+    With ``certificates``, deliver and reload those and nothing else.
+    """
+    cluster, found = roll.cluster, prepare(roll.cluster)
+    rolling_only(replace(found, actions=found.of(Kind.REPLACE_ALL)))
+    if not (leader := found.observed.health.leader):
+        raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
+    actions = (
+        _certificates(found) if certificates else found.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
+    )
+    applied.record(cluster, applied.CERTIFICATES if certificates else "")
+    # Newer images may not be built yet.
+    image = found.observed.containers[f"{leader}-net"].image
+    _perform(roll, actions, partial(_deliver, roll, image, _renewed if certificates else None))
+
+
+def _renewed(path: str) -> bool:
+    return reloadable.is_leaf(path) or path == reloadable.EXPIRY_RULES
+
+
+def _certificates(found: Plan) -> list[Action]:
+    """Return the deliveries and reloads of leaf certificates; CitadelleError if they need more."""
+    authority = any(path.startswith("tls/ca-") for a in found.of(Kind.DELIVER) for path in a.files)
+    if authority or not all(one.definition for one in found.observed.containers.values()):
+        raise CitadelleError(
+            "Une autorité, un nœud ou une version attend : « invoke up » l'applique, et les "
+            "certificats avec."
+        )
+    # Also of containers that wait to be replaced: nobody knows when they will be.
+    reloads = plan.reloads(found.desired, found.observed, replacing=False)
+    return [
+        replace(action, files=paths)
+        for action in (*found.of(Kind.DELIVER), *reloads)
+        if (paths := tuple(filter(_renewed, action.files)))
+    ]
+
+
+def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
+    """Carry a plan out, or its start alone; return what is still asked for."""
+    cluster, steps = roll.cluster, roll.steps
+    if found.of(Kind.REPLACE_ALL):
+        # Once compose.env is rewritten, nothing else says that old and new cannot work together.
+        files.replace(cluster.home.replacing, b"")
+        steps.durations += lifecycle.up(cluster).durations
+        return scope
+    if any(not action.containers for action in found.of(Kind.START, Kind.ADD)):
+        if new := join.joining(cluster):
+            join.add(cluster, new, steps)
+            return replace(scope, balancers_first=True)
+        steps.durations += lifecycle.up(cluster, _serving(found)).durations
+        return scope
+    lifecycle.have_images(cluster, steps)
+    _validate(roll, found)
+    applied.record(cluster)
+    compose.write(cluster)
+    image = images.name(cluster.topology, "pod")
+    _perform(roll, found.actions, partial(_deliver, roll, image, None))
+    return replace(scope, force=False)
+
+
+def _serving(found: Plan) -> set[str]:
+    """Return the containers that a start leaves alone: their turn comes node by node."""
+    health, topology = found.observed.health, found.desired.topology
+    if not health.leader:
+        return set()
+    well = {name for name, word in health.containers.items() if word == "healthy"}
+    well -= {*topology.pg} - {m.name for m in health.members if m.state == "streaming"}
+    well |= {health.leader}
+    return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}
+
+
+def _validate(roll: Roll, found: Plan) -> None:
+    """Have new configurations accepted by their components before any is delivered."""
+    cluster, delivered = roll.cluster, found.of(Kind.DELIVER)
+
+    def having(*paths: str) -> list[str]:
+        return [action.target for action in delivered if {*paths} & {*action.files}]
+
+    proxies, nodes = having("haproxy.cfg", "cancel.lua", "checks.lua"), having("patroni.yml")
+    if proxies or nodes or having(reloadable.PARAMETERS):
+        with roll.steps.step("Configurations validées"):
+            validate.proxies(cluster, proxies)
+            if nodes:
+                validate.patroni(cluster, nodes)
+            elif having(reloadable.PARAMETERS):
+                validate.settings(cluster)
+
+
+def _perform(
+    roll: Roll, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
+) -> None:
+    """Stop at the first action that fails, and name the nodes that were not touched."""
+    watch = {*roll.cluster.topology.watch}
+    deliveries = {action.target for action in actions if action.kind is Kind.DELIVER}
+    rest = [action for action in actions if action.kind not in (Kind.BUILD, Kind.DELIVER)]
+    # Prometheus learns the certificates' new ends last: else a failed renewal would not alert.
+    for last in (False, True):
+        deliver(deliveries & watch if last else deliveries - watch)
+        batches = planning.batches([one for one in rest if (one.target in watch) is last])
+        for done, batch in enumerate(batches):
+            try:
+                _act(roll, batch)
+            except CitadelleError as error:
+                if batch[0].kind not in RESTARTS:
+                    raise
+                left = [one for after in batches[done + 1 :] for one in after]
+                raise CitadelleError(
+                    f"{batch[0].target} : {error}\nArrêt ici ; nœuds pas touchés : "
+                    f"{planning.targets(left) or 'aucun'}. « invoke up » reprend."
+                ) from None
+
+
+def _deliver(
+    roll: Roll, image: str, only: Callable[[str], bool] | None, names: Collection[str]
+) -> None:
+    if readers := [reader for reader in roll.cluster.topology.readers if reader.name in names]:
+        with roll.steps.step("Livraison des fichiers"):
+            delivery.deliver(roll.cluster, image, readers, only)
+
+
+def _act(roll: Roll, batch: Sequence[Action]) -> None:
+    cluster, action = roll.cluster, batch[0]
+    if action.kind in RESTARTS:
+        _restart(roll, action)
+        return
+    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}"):
+        if action.kind is Kind.RELOAD:
+            reload.run(cluster, batch)
+        elif action.kind is Kind.SQL:
+            accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+        elif action.kind is Kind.CONFIGURE:
+            lifecycle.share_configuration(cluster)
+            reload.wait_shared(cluster)
+        elif action.kind is Kind.REMOVE:
+            engine.docker("rm", "--force", cluster.topology.container(action.target))
+        else:
+            lifecycle.start_alone(cluster, action.containers)
+
+
+def _restart(roll: Roll, action: Action) -> None:
+    """Restart one node of a healthy cluster, and wait until it is healthy again."""
+    cluster, node = roll.cluster, action.target
+    lifecycle.wait_healthy(cluster, HEALTH_SECONDS)
+    serves = rollout.serving(cluster.topology, node) & {*action.containers}
+    if action.kind is Kind.RESTART_PRIMARY:
+        node_restart.primary(roll, node)
+    # A failover may have made it the primary since the plan.
+    elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
+        outcome = switchover.run(cluster, roll.steps, patience=roll.patience)
+        roll.notes += [outcome.problem] if outcome.problem else []
+        roll.wait_back(f"{node} devenu réplica")
+    if action.kind in (Kind.RESTART, Kind.REPLACE):
+        node_restart.restart(roll, action)
+    if action.kind is not Kind.SWITCHOVER:
+        roll.wait_back(f"{node} de retour, cluster sain")

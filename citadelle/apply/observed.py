@@ -1,0 +1,173 @@
+"""What runs, and what each process has loaded: one parallel look, which changes nothing."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, TypeVar
+
+from citadelle import pki
+from citadelle.apply import applied
+from citadelle.apply.applied import Record
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, containers, delivery, images, reloadable
+from citadelle.deploy.delivery import Delivered
+from citadelle.model.cluster import Cluster
+from citadelle.model.inventory import PLANES
+from citadelle.observe import status
+from citadelle.observe.status import Status
+
+Found = TypeVar("Found")
+
+# A frozen PostgreSQL is told by the cluster's health.
+ANSWER_SECONDS = 10
+# Where the superuser's role has a value of its own, others have that of the file.
+PARAMETERS = f"""
+WITH file AS (SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings)
+SELECT json_build_object(
+  'written', (SELECT json_object_agg(name, setting) FROM file
+    WHERE sourcefile = '/etc/citadelle/{reloadable.PARAMETERS}' AND name IS NOT NULL),
+  'settings', (SELECT json_object_agg(lower(s.name), json_build_array(
+      CASE WHEN source = 'user' THEN coalesce(file.setting, boot_val)
+        ELSE current_setting(s.name) END,
+      s.setting, context = 'postmaster', pending_restart, source = 'configuration file'))
+    FROM pg_settings s LEFT JOIN file ON file.name = lower(s.name) AND applied));
+"""  # noqa: S608  # a constant
+
+
+@dataclass(frozen=True)
+class Setting:
+    """One row of pg_settings: ``shown`` has its unit, ``raw`` has none."""
+
+    shown: str
+    raw: str
+    needs_restart: bool = False
+    pending: bool = False
+    from_file: bool = False
+
+
+@dataclass(frozen=True)
+class Server:
+    """One PostgreSQL: what its delivered file says, and what is in force."""
+
+    written: Mapping[str, str]
+    settings: Mapping[str, Setting]
+
+
+@dataclass(frozen=True)
+class Instance:
+    """One container: its labels, and since when it runs (None: it does not)."""
+
+    startup: str
+    definition: str
+    image: str
+    started: float | None
+    # In the network of a holder that was replaced since.
+    detached: bool = False
+
+
+@dataclass(frozen=True)
+class Observed:
+    """What does not answer is absent."""
+
+    health: Status
+    containers: Mapping[str, Instance] = field(default_factory=dict)
+    files: Mapping[str, Mapping[str, Delivered]] = field(default_factory=dict)
+    servers: Mapping[str, Server] = field(default_factory=dict)
+    shared: Mapping[str, Any] | None = None
+    # What differs in PostgreSQL's roles and databases, in French.
+    accounts: tuple[str, ...] = ()
+    record: Record | None = None
+    # build/compose.env, and those of its authorities that are still trusted.
+    environment: Mapping[str, str] = field(default_factory=dict)
+    trusted: frozenset[str] = frozenset()
+    # A replacement of everything at once was cut short.
+    interrupted: bool = False
+    # The edition of the images to go by, and those of them that this machine lacks.
+    edition: str | None = None
+    missing_images: tuple[str, ...] = ()
+
+
+def look(cluster: Cluster, health: Status | None = None) -> Observed:
+    """Return it; ``health`` if the caller has just seen it."""
+    with ThreadPoolExecutor(len(cluster.pg) + 4) as pool:
+        seen = health or status.health(cluster)
+        found = seen.inspected
+        running = [n for n in cluster.pg if seen.containers[n] in containers.RUNNING]
+        servers = {node: _attempt(pool, server, cluster, node) for node in running}
+        files = pool.submit(delivery.listing, cluster, found)
+        leader = seen.leader if seen.leader in running else None
+        shared = _attempt(pool, Patroni(cluster).configuration, leader) if leader else None
+        roles = _attempt(pool, accounts.pending, cluster.topology, leader) if leader else None
+        up = any(member.healthy for member in seen.etcd)
+        record = _attempt(pool, applied.read, cluster) if up else None
+        edition, missing = _images(cluster, found)
+    environment = compose.read_env(cluster.home.compose_env)
+    authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
+    return Observed(
+        health=seen,
+        containers={
+            name: _instance(one, found.get(f"{name.partition('-')[0]}-net"))
+            for name, one in found.items()
+            if one["Config"]["Labels"].get("com.docker.compose.oneoff") == "False"
+        },
+        files=files.result(),
+        servers={node: said for node, asked in servers.items() if (said := asked.result())},
+        shared=shared.result() if shared else None,
+        accounts=(roles.result() if roles else None) or (),
+        record=record.result() if record else None,
+        environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
+        trusted=frozenset(
+            one
+            for plane, one in authorities.items()
+            if one and pki.trusts(cluster.home, plane, one)
+        ),
+        interrupted=cluster.home.replacing.exists(),
+        edition=edition,
+        missing_images=missing,
+    )
+
+
+def _attempt(
+    pool: ThreadPoolExecutor, ask: Callable[..., Found | None], *arguments: object
+) -> Future[Found | None]:
+    def answer() -> Found | None:
+        try:
+            return ask(*arguments)
+        except CitadelleError:
+            return None
+
+    return pool.submit(answer)
+
+
+def server(cluster: Cluster, node: str) -> Server:
+    """Return a node's parameters; CitadelleError when it does not answer."""
+    said = json.loads(postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS))
+    settings = {name: Setting(*row) for name, row in said["settings"].items()}
+    return Server(said["written"] or {}, settings)
+
+
+def _instance(found: Mapping[str, Any], holder: Mapping[str, Any] | None) -> Instance:
+    labels, state = found["Config"]["Labels"], found["State"]
+    mode, _, network = found["HostConfig"]["NetworkMode"].partition(":")
+    return Instance(
+        labels.get(delivery.LABEL, ""),
+        labels.get(compose.LABEL, ""),
+        found["Config"]["Image"],
+        datetime.fromisoformat(state["StartedAt"]).timestamp() if state["Running"] else None,
+        detached=mode == "container" and holder is not None and network != holder["Id"],
+    )
+
+
+def _images(cluster: Cluster, found: Mapping[str, Any]) -> tuple[str, tuple[str, ...]]:
+    """Return the latest edition, be it one that another workstation built, and what it lacks."""
+    topology, used = cluster.topology, {one["Config"]["Image"] for one in found.values()}
+    running = images.editions(used, images.name(topology, "pod", ""))
+    edition = max({images.latest_edition(topology), *running})
+    return edition, tuple(images.missing(topology, edition))

@@ -1,0 +1,104 @@
+"""Long transactions, which a pause would wait for with every other client held behind them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import partial
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import duration
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+
+WAIT_SECONDS = 120
+# From what age a transaction is long: a direct one holds nobody, it would only be cut.
+POOLED_SECONDS, DIRECT_SECONDS = 0.7, 2.0
+ANSWER_SECONDS = 10
+SHOWN = 5
+# The cluster's own sessions come by a socket, and have no address.
+LONG = f"""
+SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
+  usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
+FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
+AND xact_start < clock_timestamp() - interval '{POOLED_SECONDS} s';
+"""  # noqa: S608  # a constant
+# By its start too: the session may have gone on to another client's transaction.
+TERMINATE = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE pid = {:d} AND extract(epoch FROM xact_start) = {};
+"""
+
+
+@dataclass(frozen=True)
+class Patience:
+    """How long they are waited for, in seconds, and after how long they are ended, if ever."""
+
+    wait: float = WAIT_SECONDS
+    terminate_after: float | None = None
+
+
+@dataclass(frozen=True)
+class Transaction:
+    """One of them; ``pool`` is its database's name at the poolers, empty for a direct session."""
+
+    node: str
+    pid: int
+    start: str
+    database: str
+    role: str
+    seconds: float
+    pool: str
+
+    def __str__(self) -> str:
+        way = "par le pooler" if self.pool else "directe"
+        return (
+            f"base {self.database}, rôle {self.role}, depuis {duration(self.seconds)} "
+            f"({way}, {self.node}, pid {self.pid})"
+        )
+
+
+def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], list[Transaction]]:
+    """Return what finds those of pooled readers, the oldest first.
+
+    With ``writers``, those of all pooled clients; with ``direct``, of the primary's other sessions.
+    """
+    leader = Patroni(cluster).leader()
+    nodes = [node for node in cluster.pg if writers or node != leader]
+    poolers = {str(address) for address in cluster.topology.pooler_addresses()}
+
+    def on(node: str) -> Iterator[Transaction]:
+        try:
+            said = postgres.run_sql(cluster.topology, node, LONG, seconds=ANSWER_SECONDS)
+        except CitadelleError:
+            if node == leader:
+                raise
+            return  # a replica that is down has no reader
+        for pid, start, database, role, seconds, address in json.loads(said):
+            pool = database + ("" if node == leader else "_ro") if address in poolers else ""
+            if pool or (direct and node == leader and seconds > DIRECT_SECONDS):
+                yield Transaction(node, pid, start, database, role, seconds, pool)
+
+    def find() -> list[Transaction]:
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            found = [one for some in pool.map(lambda node: [*on(node)], nodes) for one in some]
+        return sorted(found, key=lambda one: -one.seconds)
+
+    return find
+
+
+def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
+    """End their sessions; what they had not committed is rolled back."""
+    run = partial(postgres.run_sql, cluster.topology)
+    for one in found:
+        run(one.node, TERMINATE.format(one.pid, Decimal(one.start)))
+
+
+def listed(found: Sequence[Transaction]) -> str:
+    """Return the oldest, one a line."""
+    more = [f"… et {len(found) - SHOWN} de plus"] if len(found) > SHOWN else []
+    return "\n".join(f"    {one}" for one in (*found[:SHOWN], *more))

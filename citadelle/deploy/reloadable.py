@@ -1,0 +1,74 @@
+"""How each delivered file takes effect: by a reload, at its next use, or else by a restart."""
+
+from __future__ import annotations
+
+import json
+import re
+from enum import Enum, auto
+
+import yaml
+
+from citadelle.model.roles import Role
+
+PARAMETERS, FILTER, EXPIRY_RULES = "postgresql.base.conf", "nftables.conf", "certificats.yml"
+LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+
+class Effect(Enum):
+    """When the reader of a file takes its new content."""
+
+    RESTART = auto()
+    RELOAD = auto()
+    NEXT_USE = auto()
+
+
+# Any other file takes a restart: the authorities too, which etcd and Patroni read only once.
+FILES = {
+    Role.PG: {
+        "pg_hba.conf": Effect.RELOAD,
+        PARAMETERS: Effect.RELOAD,
+        # Only the values that Patroni takes from etcd: see `at_start`.
+        "patroni.yml": Effect.NEXT_USE,
+    },
+    Role.PGBOUNCER: dict.fromkeys(
+        ("pgbouncer.ini", "databases.ini", "pgbouncer_hba.conf", "userlist.txt"), Effect.RELOAD
+    ),
+    Role.HOLDER: {FILTER: Effect.RELOAD},
+    Role.GUARD: {FILTER: Effect.RELOAD},
+    Role.COPY: {"pg_hba.conf": Effect.NEXT_USE},
+    Role.WATCH: {EXPIRY_RULES: Effect.RELOAD},
+}
+# Roles that keep their certificates in memory; the others read them for each connection.
+CACHES_CERTIFICATES = (Role.PG, Role.GATEWAY, Role.HAPROXY, Role.PGBOUNCER, Role.AGENT, Role.BACKUP)
+# What RELOAD leaves as it is (PgBouncer's SHOW CONFIG, column « changeable »).
+POOLER_AT_START = re.compile(rb"^(?:listen_|unix_socket_|pkt_buf|so_reuseport).*$", re.MULTILINE)
+
+
+def is_leaf(path: str) -> bool:
+    """Tell whether a delivered file is a container's own certificate or key."""
+    return path.startswith("tls/") and not path.startswith("tls/ca-")
+
+
+def effect(role: Role, path: str) -> Effect:
+    """Return how a change of this file takes effect, its `at_start` part aside."""
+    if is_leaf(path):
+        return Effect.RELOAD if role in CACHES_CERTIFICATES else Effect.NEXT_USE
+    return FILES.get(role, {}).get(path, Effect.RESTART)
+
+
+def at_start(role: Role, path: str, content: bytes) -> bytes:
+    """Return the part of a file that only a restart applies."""
+    if path == "pgbouncer.ini":
+        return b"\n".join(POOLER_AT_START.findall(content))
+    if path == "patroni.yml":
+        local = yaml.load(content, LOADER)  # noqa: S506  # a safe loader
+        # Names and types stay: they filter what is read from etcd (docker/patroni/etcd3.py).
+        local["etcd3"]["shared"] = local["bootstrap"]["dcs"] = _types(local["etcd3"]["shared"])
+        return json.dumps(local).encode()
+    return content if effect(role, path) is Effect.RESTART else b""
+
+
+def _types(value: object) -> object:
+    if isinstance(value, dict):
+        return {name: _types(inner) for name, inner in value.items()}
+    return type(value).__name__

@@ -1,0 +1,156 @@
+"""Changes of .env on a running cluster: their order, interruptions, drift, two workstations."""
+
+import json
+import shutil
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from citadelle import pki
+from citadelle.apply import planning
+from citadelle.base.progress import wait_until
+from citadelle.base.workspace import Home
+from citadelle.clients import engine, volumes
+from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.prometheus import Prometheus
+from citadelle.model.cluster import Cluster
+from citadelle.prove.chaos import run
+from citadelle.prove.chaos.catalogue import named
+from citadelle.prove.chaos.fault import Field
+from tests.busy._operations import COMMAND_SECONDS, shown, starts, succeed
+from tests.operator import change_env, invoke, started
+from tests.resilience._clients import served_during
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+# For every container to restart with the certificates, and for their renewal.
+SHORT_LIFE = timedelta(seconds=150)
+
+
+@pytest.fixture
+def cluster(arena):
+    """As .env describes it now."""
+    return Cluster.load(arena.home)
+
+
+def plan(cluster):
+    """Return what `invoke plan --json` says."""
+    return json.loads(succeed(cluster, "plan", "--json"))
+
+
+def test_plan_says_and_changes_nothing(cluster):
+    """Old and new values, never a secret; `status` says that changes wait."""
+    text, secret = cluster.home.env_file.read_text(), "Xk9!mQ2#vL8@pR4%wZ7+tB1="
+    change_env(cluster.home, PG_SETTINGS="work_mem=7MB", APP_PASSWORD=f"'{secret}'")
+    try:
+        found, before = plan(cluster), shown(cluster, "work_mem")
+        waiting = json.loads(invoke(cluster.home, "status", "--json").stdout)["pending_changes"]
+    finally:
+        cluster.home.env_file.write_text(text)
+    changes = [change for action in found["actions"] for change in action["changes"]]
+
+    assert {"name": "work_mem", "old": min(before), "new": "7MB"} in changes
+    assert "sql" in [action["kind"] for action in found["actions"]]
+    assert secret not in json.dumps(found)
+    assert (waiting, found["outage"], before != {"7MB"}) == (True, False, True)
+    assert plan(cluster)["actions"] == []
+
+
+def test_one_parameter_lowered_and_another_raised(cluster):
+    """Standbys may have neither below the primary's; pooled clients only wait."""
+    wanted = str(cluster.settings.pg_max_connections - 20)
+    settings = "max_locks_per_transaction=128; max_prepared_transactions=5; wal_keep_size=300MB"
+    change_env(cluster.home, PG_MAX_CONNECTIONS=wanted, PG_SETTINGS=settings)
+    seen = served_during(cluster, COMMAND_SECONDS, "roll", "--pending")
+    print(seen.done.stdout)
+
+    assert seen.done.returncode == 0, seen.done.stderr
+    assert (seen.writers.problems(), seen.writers.errors, seen.readers.errors) == ([], (), ())
+    assert shown(cluster, "max_connections") == {wanted}
+    assert shown(cluster, "max_locks_per_transaction") == {"128"}
+    assert shown(cluster, "wal_keep_size") == {"300MB"}
+    succeed(cluster, "audit")
+
+
+def test_killed_at_each_action(cluster):
+    """Each run goes a step further before it dies; the last one finishes."""
+    change_env(cluster.home, PG_SETTINGS="wal_buffers=7MB; work_mem=5MB", LOG_DAYS="99")
+    steps = ("Livraison", "Rechargement", "plus de lectures", ": passerelle", "Bascule par Patroni")
+    for step in steps:
+        with started(cluster.home, "up") as command:
+            command.until(f"… {step}" if step[0].isupper() else step)
+            assert "Coupure" not in command.said
+    said = succeed(cluster, "up")
+
+    assert "Coupure" not in said
+    assert (shown(cluster, "wal_buffers"), shown(cluster, "work_mem")) == ({"7MB"}, {"5MB"})
+    assert plan(cluster)["actions"] == []
+
+
+def test_drift_is_told_and_undone(cluster):
+    """A file edited in its volume, and Patroni's configuration changed by hand."""
+    volumes.run(cluster, "conf-pg2", "echo '#' >> /volume/pg_hba.conf", user=0, rights=WRITE_ANY)
+    Patroni(cluster).ensure_configuration({"ttl": cluster.settings.patroni_ttl + 5})
+    before = starts(cluster)
+
+    assert "s'écarte" in succeed(cluster, "status")
+    succeed(cluster, "up")
+    assert (planning.make(cluster).actions, starts(cluster)) == ([], before)
+
+
+def test_older_workstation_is_refused(cluster, tmp_path):
+    """It is told what it would undo; with the same files it goes on, and so does --force."""
+    other = replace(cluster, home=Home(tmp_path / "poste"))
+    shutil.copytree(cluster.home.pki, other.home.pki)
+    for name in (".env", "machines.yml"):
+        shutil.copy(cluster.home.path / name, other.home.path)
+    succeed(other, "up")
+    change_env(cluster.home, PG_TEMP_FILES_MB="5000")
+    succeed(cluster, "up")
+
+    for task in (("up",), ("roll", "--pending"), ("certs.renew",)):
+        refused = invoke(other.home, *task)
+        assert (refused.returncode, "PG_TEMP_FILES_MB : 5000 →" in refused.stderr) == (2, True)
+    assert shown(cluster, "temp_file_limit") == {"5000MB"}
+    assert "→ 5000" in succeed(cluster, "plan", "--history")
+    succeed(other, "up", "--force")
+    assert shown(cluster, "temp_file_limit") != {"5000MB"}
+    assert invoke(cluster.home, "up").returncode == 2
+    shutil.copy(other.home.env_file, cluster.home.env_file)
+    succeed(cluster, "up")
+
+
+def test_renewed_certificates_outlive_the_old_ones(cluster):
+    """Every process starts with certificates that then expire: clients' too were renewed."""
+    succeed(cluster, "down")
+    for certificate in cluster.home.pki.glob("*/*.crt"):
+        if certificate.stem != "ca":
+            certificate.unlink()
+    end = datetime.now(UTC) + SHORT_LIFE
+    with pytest.MonkeyPatch.context() as patch:
+        short = replace(pki.policy.Validity.of(datetime.now(UTC), 1), end=end)
+        patch.setattr(pki.policy.Validity, "of", lambda *_: short)
+        pki.renew(cluster)
+    succeed(cluster, "up")
+    before = starts(cluster)
+    # What waits in .env is not applied on the way.
+    change_env(cluster.home, PG_SETTINGS="work_mem=11MB")
+    succeed(cluster, "certs.renew")
+    assert (starts(cluster), shown(cluster, "work_mem") == {"11MB"}) == (before, False)
+    change_env(cluster.home, PG_SETTINGS="")
+    succeed(cluster, "up")
+    limit = SHORT_LIFE.total_seconds()
+    wait_until(lambda: None if datetime.now(UTC) > end else "valides", "Expiration", limit)
+
+    # New connections everywhere: etcd's peers, the watcher, replication, rewind, archives.
+    engine.docker("restart", cluster.topology.container("etcd1"))
+    outcome = run.once(*named("pod-tue"), Field(cluster), run.instruments(cluster))
+    assert outcome.failures() == []
+    succeed(cluster, "backup", "switchover")
+
+    def down():
+        return str(Prometheus(cluster).query("up == 0") or "") or None
+
+    wait_until(down, "Sources de la supervision", 60)

@@ -1,0 +1,91 @@
+"""What the cluster remembers, and which workstation may change it."""
+
+import json
+import shutil
+
+import pytest
+
+from citadelle.apply import applied
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+
+
+@pytest.fixture
+def etcd(monkeypatch):
+    """The one key, in memory."""
+    kept = []
+    monkeypatch.setattr(applied, "read", lambda _: kept[-1] if kept else None)
+    monkeypatch.setattr(applied, "_write", lambda _, record: kept.append(record))
+    return kept
+
+
+@pytest.fixture
+def homes(tmp_path, etcd):
+    """Two workstations with the same files, which the first has applied."""
+    first, second = Home(tmp_path / "a"), Home(tmp_path / "b")
+    first.path.mkdir()
+    env.create(first)
+    env.place(first)
+    shutil.copytree(first.path, second.path)
+    apply(first)
+    return first, second
+
+
+def apply(home, only="", **variables):
+    """Change .env, and record it as applied."""
+    if variables:
+        env.change(home, variables)
+    applied.record(Cluster.load(home), only)
+
+
+def test_workstations_take_turns(homes):
+    """Whoever has the cluster's files may change them."""
+    first, second = homes
+    apply(second)
+    apply(second, LOG_DAYS="30")
+
+    with pytest.raises(CitadelleError, match=r"LOG_DAYS : 30 → 365(.|\n)*vault.import"):
+        apply(first)
+    apply(first, LOG_DAYS="30")
+    apply(first, LOG_DAYS="60")
+
+
+def test_vault_is_a_starting_point(homes):
+    """Its files may be edited before their first use."""
+    applied.adopt(Cluster.load(homes[1]))
+
+    apply(homes[1], LOG_DAYS="30")
+
+
+def test_force_lasts_one_command(homes):
+    """One that fails leaves no licence behind."""
+    first, second = homes
+    apply(first, LOG_DAYS="30")
+    with applied.overwriting(second):
+        pass
+    with pytest.raises(CitadelleError):
+        apply(second)
+    with applied.overwriting(second):
+        apply(second)
+
+
+def test_renewal_does_not_record_what_waits(homes, etcd):
+    """Nor does it lock its own workstation out."""
+    apply(homes[0], applied.CERTIFICATES, LOG_DAYS="30")
+    assert etcd[-1].inputs["LOG_DAYS"] == "365"
+
+    apply(homes[0])
+    assert etcd[-1].history[-1]["changes"] == [{"name": "LOG_DAYS", "old": "365", "new": "30"}]
+
+
+def test_no_secret_is_remembered(homes, etcd):
+    """Only that one has changed."""
+    old = Cluster.load(homes[0]).settings.secrets()
+    apply(homes[0], APP_PASSWORD="un.autre.secret.0123456789", DEBIAN_MIRROR="http://a:sesame@b/")
+    text = json.dumps([vars(record) for record in etcd])
+
+    assert [name for name, secret in old.items() if secret.reveal() in text] == []
+    assert ("un.autre" in text, "sesame" in text) == (False, False)
+    assert [change["name"] for change in etcd[-1].history[-1]["changes"]] == ["APP_PASSWORD"]

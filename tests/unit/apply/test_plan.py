@@ -1,0 +1,177 @@
+"""The plan of each kind of change, and what holds for any two descriptions."""
+
+import json
+import random
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from citadelle import pki
+from citadelle.apply import desired, rollout
+from citadelle.apply.actions import Change, Kind
+from citadelle.apply.plan import plan
+from citadelle.apply.rollout import Scope
+from citadelle.base.workspace import Home
+from citadelle.deploy.delivery import Delivered
+from citadelle.model.places import kind_of
+from tests.unit import factory
+from tests.unit.apply._model import Model, wanted
+
+CHOICES = {
+    "PG_SETTINGS": [
+        "",
+        "work_mem=9MB",
+        "wal_buffers=6MB",
+        "max_locks_per_transaction=128; work_mem=8MB",
+        "max_prepared_transactions=10; wal_level=logical",
+    ],
+    "PG_MAX_CONNECTIONS": ["200", "150", "250"],
+    "PG_SHARED_BUFFERS_MB": ["128", "256"],
+    "PATRONI_TTL": ["30", "40"],
+    "POOLING": ["souple", "strict"],
+    "PGBOUNCER_MAX_CLIENTS": ["1000", "900"],
+    "LOG_DAYS": ["365", "30"],
+    "SUCCESSION_SECONDS": ["2", "4"],
+    "PG_PORT": ["5432"] * 7 + ["5433"],
+}
+
+
+def steps(actions):
+    """Return what is done beside deliveries."""
+    return [f"{a.kind} {a.target}" for a in actions if a.kind is not Kind.DELIVER]
+
+
+def planned(ready, **variables):
+    """Return the plan from the usual cluster to one with these variables."""
+    return plan(wanted(ready.home, **variables), Model(wanted(ready.home)).observe())
+
+
+@pytest.mark.parametrize(
+    ("variables", "expected"),
+    [
+        ({}, []),
+        ({"POOLING": "Souple", "PG_MEMORY_MB": "3G"}, []),
+        ({"PG_SETTINGS": "work_mem=9MB"}, ["reload pg1", "reload pg2", "reload pg3"]),
+        ({"PATRONI_TTL": "40"}, ["configure cluster"]),
+        ({"PGBOUNCER_MAX_CLIENTS": "900"}, None),
+        ({"EXTRA_DATABASES": "dossiers"}, None),
+        ({"LOG_DAYS": "30"}, ["replace pg3", "replace pg2", "replace pg1"]),
+        (
+            {"PG_SETTINGS": "wal_buffers=6MB"},
+            [*(f"reload pg{n}" for n in "123"), "restart pg3", "restart pg2", "switchover pg1"],
+        ),
+        (
+            {"PG_SETTINGS": "max_locks_per_transaction=128"},
+            ["configure cluster", "restart pg3", "restart pg2", "switchover pg1"],
+        ),
+        ({"PG_PORT": "5433"}, ["replace_all cluster"]),
+    ],
+    ids=str,
+)
+def test_gentlest_way(ready, variables, expected):
+    """None stands for reloads alone."""
+    found = [step for step in steps(planned(ready, **variables)) if "backup1" not in step]
+
+    if expected is None:
+        assert {step.split()[0] for step in found} == {"reload"}
+    else:
+        assert found == expected
+
+
+def test_values_are_told(ready):
+    """The old one is that in force."""
+    reload = next(a for a in planned(ready, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD)
+
+    assert (reload.changes, reload.effect) == ((Change("work_mem", "4MB", "9MB"),), "rien")
+
+
+def test_lowered_on_the_primary_first(ready):
+    """A switchover would only promote a standby that has the old value."""
+    found = steps(planned(ready, PG_MAX_CONNECTIONS="150"))
+
+    assert found.index("restart_primary pg1") < found.index("replace pg3")
+
+
+def test_internal_password_is_an_outage_and_stays_secret(ready):
+    """Neither it nor its digest is shown."""
+    goal = wanted(ready.home, REPLICATOR_PASSWORD="un.autre.secret.0123456789")
+    (action,) = plan(goal, Model(wanted(ready.home)).observe())
+    text = json.dumps(action.as_json())
+
+    assert action.outage
+    assert "un.autre" not in text
+    assert goal.environment["INTERNAL_SECRETS"] not in text
+
+
+def test_certificates_restart_nothing(ready, tmp_path):
+    """The supervision learns their new ends last."""
+    shutil.copytree(ready.home.path, tmp_path, dirs_exist_ok=True)
+    cluster = factory.cluster(Home(tmp_path), CERT_DAYS="100")
+    model = Model(desired.of(cluster))
+    pki.renew(cluster)
+    actions = plan(desired.of(cluster), model.observe())
+
+    assert {action.kind for action in actions} == {Kind.DELIVER, Kind.RELOAD}
+    assert (actions[-1].target, "certificats.yml" in actions[-1].files) == ("watch1", True)
+
+
+@pytest.mark.parametrize(("ctime", "expected"), [(0, ["replace haproxy2"]), (10**6, [])])
+def test_file_edited_in_place(ready, ctime, expected):
+    """It is put back; a process that started with it starts again."""
+    goal = wanted(ready.home)
+    model = Model(goal)
+    model.files["haproxy2"]["haproxy.cfg"] = Delivered("autre", ctime)
+    actions = plan(goal, model.observe())
+
+    assert (actions[0].kind, actions[0].files) == (Kind.DELIVER, ("haproxy.cfg",))
+    assert steps(actions) == expected
+
+
+def test_forced_order(ready):
+    """Etcd's leader last, the remote replica first, the primary after a switchover."""
+    goal = wanted(ready.home)
+    found = steps(plan(goal, Model(goal).observe(), Scope(force=True)))
+
+    assert found[:7] == [
+        *(f"restart {node}" for node in ("etcd2", "etcd3", "etcd1", "pg3", "pg2")),
+        *("switchover pg1", "restart pg1"),
+    ]
+    assert steps(plan(goal, Model(goal).observe(), Scope(True, "pg3"))) == ["restart pg3"]
+
+
+def test_interrupted_replacement_goes_on(ready):
+    """Its cause is no longer seen: compose.env has the new values."""
+    goal = wanted(ready.home)
+
+    assert steps(plan(goal, replace(Model(goal).observe(), interrupted=True))) == [
+        "replace_all cluster"
+    ]
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_any_change_converges_safely(ready, seed):
+    """One node at a time or an announced outage; also when it is cut short anywhere."""
+    draw = random.Random(seed)  # noqa: S311  # a test's choices
+    descriptions = random.Random(seed % 8)  # noqa: S311  # few: each is rendered once
+    pair = [{name: descriptions.choice(values) for name, values in CHOICES.items()} for _ in "ab"]
+    draw.shuffle(pair)
+    first, goal = (wanted(ready.home, **variables) for variables in pair)
+    model = Model(first, draw.choice(["pg1", "pg2"]))
+
+    for cut in (True, True, False):
+        actions = plan(goal, model.observe())
+        for action in actions[: draw.randint(0, len(actions))] if cut else actions:
+            stopped = {name.partition("-")[0] for name in action.containers}
+            assert action.outage is (action.kind is Kind.REPLACE_ALL)
+            assert len(stopped) <= 1
+            assert all(
+                len(goal.topology.of(kind_of(n))) > 1 or n[:-1] in ("backup", "watch")
+                for n in stopped
+            )
+            model.do(action, goal)
+
+    assert plan(goal, model.observe()) == []
+    assert rollout.outdated(goal, model.observe()) == {}
+    assert all(values == model.values["pg1"] for values in model.values.values())
+    assert model.values["pg1"]["max_connections"] == pair[1]["PG_MAX_CONNECTIONS"]

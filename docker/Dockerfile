@@ -129,11 +129,11 @@ RUN python3 -m venv /opt/patroni \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
 # Its way to etcd is kept beside ours, which looks at what comes that way.
-# Likewise its API, to which ours adds metrics.
-COPY patroni/etcd3.py patroni/api.py /tmp/
+# Likewise its API, to which ours adds metrics, and a quicker switchover.
+COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py /tmp/
 RUN cd /opt/patroni/lib/python3.*/site-packages/patroni \
  && mv dcs/etcd3.py dcs/etcd3_patroni.py && install -m 0644 /tmp/etcd3.py dcs/etcd3.py \
- && mv api.py api_patroni.py && install -m 0644 /tmp/api.py api.py
+ && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py .
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.

@@ -35,7 +35,7 @@ from citadelle.databases import accounts, collations
 from citadelle.deploy import compose, delivery, images, reloadable, validate
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import journal
+from citadelle.observe import journal, status
 from citadelle.observe.status import Status
 
 # A start, the changes, and what only their reload shows to need a restart; then it is stuck.
@@ -78,9 +78,12 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
         found = planning.make(cluster, scope)
     if not strays:
         preflight.refuse_strays(cluster)
-    if found.actions:
+    if not found.online:
         preflight.check(cluster)
+    if found.actions and not (found.online and found.observed.record):
         applied.refuse_older(cluster)
+    elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
+        raise CitadelleError(problem)
     return planning.explained(cluster, found, scope)
 
 
@@ -89,14 +92,14 @@ def run(
 ) -> Status | None:
     """Bring the cluster to what is described; with ``strays``, while a node is being removed.
 
-    Return its health when there was nothing to do.
+    Return its state at the end, unless more was done after that look.
 
     Raises:
         CitadelleError: before anything is touched when the plan is refused; later, naming what
             failed. Run again, it goes on from what it finds.
     """
     cluster = roll.cluster
-    found = first = prepare(cluster, scope, strays=strays)
+    found = prepare(cluster, scope, strays=strays)
     if not found.of(Kind.ADD):
         journal.refuse(cluster.home, "Changer le cluster")
     changed: dict[str, None] = {}
@@ -114,12 +117,11 @@ def run(
             f"Appliqué, et toujours pas en vigueur ({planning.targets(found.actions)}) : « invoke "
             "plan » dit quoi, « invoke logs » pourquoi."
         )
-    _finish(roll, found)
     _in_force(found, changed)
-    return None if first.actions else found.observed.health
+    return _finish(roll, found)
 
 
-def _finish(roll: Roll, found: Plan) -> None:
+def _finish(roll: Roll, found: Plan) -> Status | None:
     """See that the cluster serves, and do what follows from its state rather than from files."""
     cluster, steps, health = roll.cluster, roll.steps, found.observed.health
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
@@ -130,16 +132,20 @@ def _finish(roll: Roll, found: Plan) -> None:
         # Once every PostgreSQL has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)
         stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
-        saved = pool.submit(backups.is_ready, cluster)
+        state = pool.submit(status.observe, cluster, health)
         etcd_users.ensure_auth(cluster)
         lifecycle.wait_entrances(cluster)
-    if not saved.result() and not mixed:
+    done, saved = len(steps.durations), state.result().saved
+    if not mixed and not (
+        saved and saved.backups and saved.backups[-1].version == cluster.settings.pg_major
+    ):
         backups.open_repository(cluster, steps)
         backups.ensure_first(cluster, steps)
     if stale and stale.result():
         collations.ensure(collations.on_primary(cluster), steps)
     if health.better_etcd_leader:
         etcd_leader.keep_apart(cluster, steps)
+    return state.result() if len(steps.durations) == done else None
 
 
 def _in_force(found: Plan, names: Iterable[str]) -> None:
@@ -206,7 +212,8 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
             return replace(scope, balancers_first=True)
         steps.durations += lifecycle.up(cluster, _serving(found)).durations
         return scope
-    lifecycle.have_images(cluster, steps)
+    if not found.online or found.observed.edition != images.current_edition():
+        lifecycle.have_images(cluster, steps)
     _validate(roll, found)
     applied.record(cluster)
     compose.write(cluster)

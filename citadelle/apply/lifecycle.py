@@ -352,8 +352,8 @@ def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
     wait_until(missing, "Cluster sain", seconds, advice)
 
 
-def report(cluster: Cluster, steps: Steps, health: Status | None = None) -> None:
+def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
     """Show members, roles and addresses, then how long everything took."""
-    console.print(show.cluster(status.observe(cluster, health)))
+    console.print(show.cluster(seen or status.observe(cluster)))
     total = sum(seconds for _, seconds in steps.durations)
     console.print(f"Prêt en {total:.0f} s. Autorité des clients : build/pki/server/ca.crt")

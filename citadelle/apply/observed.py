@@ -169,5 +169,5 @@ def _images(cluster: Cluster, found: Mapping[str, Any]) -> tuple[str, tuple[str,
     """Return the latest edition, be it one that another workstation built, and what it lacks."""
     topology, used = cluster.topology, {one["Config"]["Image"] for one in found.values()}
     running = images.editions(used, images.name(topology, "pod", ""))
-    edition = max({images.latest_edition(topology), *running})
-    return edition, tuple(images.missing(topology, edition))
+    edition = max({images.latest_edition(topology, present := images.known()), *running})
+    return edition, tuple(images.missing(topology, edition, present))

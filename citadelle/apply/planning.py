@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from citadelle import pki
 from citadelle.apply import applied, desired, observed
 from citadelle.apply.actions import Action, Change, Kind
 from citadelle.apply.desired import Desired
@@ -16,6 +16,7 @@ from citadelle.apply.rollout import PENDING, Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
+from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
 from citadelle.observe.status import Status
@@ -37,6 +38,7 @@ TITLES = {
 }
 # Done for all their targets at once.
 TOGETHER = (Kind.DELIVER, Kind.RELOAD)
+ONLINE = (Kind.DELIVER, Kind.SQL, Kind.CONFIGURE, Kind.RELOAD)
 SHOWN_TARGETS = 6
 
 
@@ -53,6 +55,11 @@ class Plan:
         """The actions that make the cluster another one, rather than mend it."""
         return [action for action in self.actions if action.kind not in (Kind.START, Kind.BUILD)]
 
+    @property
+    def online(self) -> bool:
+        """Whether it leaves every container as it is."""
+        return all(action.kind in ONLINE for action in self.actions)
+
     def of(self, *kinds: Kind) -> list[Action]:
         """Return the actions of some kinds."""
         return [action for action in self.actions if action.kind in kinds]
@@ -60,8 +67,11 @@ class Plan:
 
 def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None) -> Plan:
     """Look at the cluster, and return what would bring it to what is described."""
-    seen = observed.look(cluster, health)
-    wanted = desired.of(cluster, seen.edition)
+    with ThreadPoolExecutor(1) as pool:
+        look = pool.submit(observed.look, cluster, health)
+        wanted = desired.of(cluster)
+    if (seen := look.result()).edition != images.current_edition():
+        wanted = desired.of(cluster, seen.edition)
     return Plan(plan(wanted, seen, scope), wanted, seen)
 
 
@@ -94,9 +104,12 @@ def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
 
 def pending(cluster: Cluster, health: Status) -> list[str]:
     """Return, in French, that changes wait or the cluster has drifted; nothing if neither."""
-    if not health.leader or pki.problems(cluster, 0):
+    if not health.leader:
         return []
-    found = make(cluster, health=health)
+    try:
+        found = make(cluster, health=health)
+    except (CitadelleError, OSError):  # as for a new node, which has no certificates yet
+        return ["Des changements attendent peut-être : « invoke plan » le dit."]
     if not (actions := found.changes):
         return []
     record = found.observed.record

@@ -52,7 +52,7 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
         CitadelleError: for the first that refused a file or kept the old one; the others are done.
     """
     known = {container.name: container for container in cluster.topology.containers}
-    there = delivery.listing(cluster, containers.look(cluster)[0])
+    there = delivery.listing(cluster, containers.look(cluster)[0], [one.target for one in actions])
     # A pod's filter first: it may keep out who checks the others.
     first = [one for one in actions if one.target in cluster.topology.holders]
     done: dict[str, float] = {}

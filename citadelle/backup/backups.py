@@ -115,14 +115,6 @@ def require(topology: Topology) -> None:
         )
 
 
-def is_ready(cluster: Cluster) -> bool:
-    """Tell whether `open_repository` and `ensure_first` would have nothing to do."""
-    if not cluster.topology.backup:
-        return True
-    known = pgbackrest.state(cluster.topology)
-    return bool(known["backups"]) and known["version"] == cluster.settings.pg_major
-
-
 def open_repository(cluster: Cluster, steps: Steps) -> None:
     """Make a repository this cluster's: until then it refuses what PostgreSQL sends.
 

@@ -123,10 +123,10 @@ def up(
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
-            health = executor.run(work, approve=approve)
+            seen = executor.run(work, approve=approve)
         services.write(cluster)
         warn(work.notes)
-        lifecycle.report(cluster, work.steps, health)
+        lifecycle.report(cluster, work.steps, seen)
 
 
 @task(

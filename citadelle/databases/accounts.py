@@ -29,6 +29,7 @@ READS = "Citadelle : compte de lecture"
 # A verifier is neither in pg_stat_activity nor among the slow statements of the log.
 UNSEEN = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
 SCHEMA = "postgresql/schema.sql.j2"
+VERIFIERS = "SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolcanlogin;"
 APPLIED = r"""
 SELECT 'SELECT digest FROM citadelle.schema_version'
 WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
@@ -43,12 +44,13 @@ def ensure(topology: Topology, leader: str) -> bool:
 
 def pending(topology: Topology, leader: str) -> tuple[str, ...]:
     """Return, in French, what `ensure` would write."""
-    known, s = _verifiers(partial(run_sql, topology, leader)), topology.settings
+    *roles, last = run_sql(topology, leader, f"{VERIFIERS}\n\\echo - -\n{APPLIED}").splitlines()
+    known, s = _by_role(roles), topology.settings
     pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
     found = [
         f"mot de passe de {u}" for u, password in pairs if not verifies(known.get(u, ""), password)
     ]
-    return (*found, *(["bases et droits"] if _applied(topology, leader) != _digest(s) else []))
+    return (*found, *(["bases et droits"] if last != _digest(s) else []))
 
 
 def ensure_roles(
@@ -126,10 +128,12 @@ def _made(role: str) -> str:
 
 
 def _verifiers(run: Callable[[str], str]) -> dict[str, str]:
-    sql = "SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolcanlogin;"
-    rows = run(sql).splitlines()
+    return _by_role(run(VERIFIERS).splitlines())
+
+
+def _by_role(rows: Sequence[str]) -> dict[str, str]:
     # Somebody's role may have a name with blanks; a verifier has none.
-    return dict(row.rsplit(" ", 1) for row in rows if row)
+    return dict(row.rsplit(" ", 1) for row in rows if " " in row)
 
 
 def _credentials(settings: Settings, prefix: str) -> tuple[str, str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -13,6 +15,7 @@ from citadelle.model.cluster import Cluster
 # Runs SQL as the superuser in a database, and returns its rows.
 Ask = Callable[[str, str], str]
 
+AT_ONCE = 4
 # One index of a large database.
 SECONDS = 7 * 24 * 3600
 # Whatever the database's own settings; the bounds on applications are not for this work.
@@ -70,7 +73,9 @@ def on_primary(cluster: Cluster) -> Ask:
 def changed(ask: Ask) -> list[str]:
     """Return the databases whose collations have another version than their indexes."""
     names = ask(DATABASES, "postgres").splitlines()
-    return [name for name in names if ask(SESSION + CHANGED, name).strip() == "t"]
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        said = pool.map(partial(ask, SESSION + CHANGED), names)
+    return [name for name, answer in zip(names, said, strict=True) if answer.strip() == "t"]
 
 
 def ensure(ask: Ask, steps: Steps) -> None:

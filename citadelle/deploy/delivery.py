@@ -10,7 +10,7 @@ import hashlib
 import io
 import tarfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from citadelle import pki
@@ -220,7 +220,9 @@ def deliver(
     return [name for changed in engine.each(machines, fill).values() for name in changed]
 
 
-def listing(cluster: Cluster, found: Mapping[str, Any]) -> dict[str, dict[str, Delivered]]:
+def listing(
+    cluster: Cluster, found: Mapping[str, Any], only: Collection[str] = ()
+) -> dict[str, dict[str, Delivered]]:
     """Return what the readers' volumes hold, on the machines that have ``found`` containers."""
     topology = cluster.topology
     # Any image will do, and one in use is surely there.
@@ -233,7 +235,7 @@ def listing(cluster: Cluster, found: Mapping[str, Any]) -> dict[str, dict[str, D
     def read(machine: Machine) -> list[str]:
         known = owned(cluster, "volume", [machine])
         own = [c.name for c in topology.readers if topology.machine(c.node) == machine]
-        volumes_ = {name: f"{cluster.name}_conf-{name}" for name in own}
+        volumes_ = {name: f"{cluster.name}_conf-{name}" for name in own if name in (only or own)}
         mounts = [f"--volume={v}:/volumes/{name}:ro" for name, v in volumes_.items() if v in known]
         image = Located(tools[machine], machine)
         reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], options=mounts)

@@ -95,10 +95,14 @@ def shipped(stage: str, edition: str | None = None, own: str = "") -> str:
     return f"citadelle-airgap/{stage}:{_tag('', edition)}{more}"
 
 
-def missing(topology: Topology, edition: str | None = None) -> list[str]:
-    """Return the stages that have no image yet."""
-    present = known()
-    return [stage for stage in STAGES if name(topology, stage, edition) not in present]
+def missing(
+    topology: Topology, edition: str | None = None, present: set[str] | None = None
+) -> list[str]:
+    """Return the stages that have no image yet, among those `known`."""
+    present, s = present or known(), topology.settings
+    common = _tag(s.base_image, edition)  # it reads every source
+    tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
+    return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
 
 
 def known() -> set[str]:
@@ -112,13 +116,14 @@ def sizes(topology: Topology) -> dict[str, int]:
     return dict(zip(STAGES, (int(image["Size"]) for image in found), strict=True))
 
 
-def latest_edition(topology: Topology) -> str:
+def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
     """Return the edition to go by: the latest that is here, also from a bundle or another checkout.
 
     An earlier one than in force only where a bundle brought it and there is nothing else.
     """
-    own = editions(known(), name(topology, "pod", ""))
-    own = {one for one in own if not missing(topology, one)}
+    present = present or known()
+    own = editions(present, name(topology, "pod", ""))
+    own = {one for one in own if not missing(topology, one, present)}
     brought = editions(bundled.verified(), shipped("pod", ""))
     latest = max({current_edition(), *own, *brought})
     return max(brought) if brought and latest not in own else latest

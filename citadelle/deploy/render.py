@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import cache
 
 import bcrypt
-from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from jinja2 import Environment, FileSystemBytecodeCache, FileSystemLoader, StrictUndefined
 from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
@@ -91,12 +91,21 @@ TEMPLATES = {
 }
 
 
+def _compiled() -> FileSystemBytecodeCache | None:
+    """Return Jinja's cache, in a temporary folder that it checks is this account's alone."""
+    try:
+        return FileSystemBytecodeCache()
+    except (OSError, RuntimeError):
+        return None
+
+
 @cache
 def _environment() -> Environment:
     # Configuration files, not HTML: escaping would corrupt them.
     found = Environment(  # noqa: S701
         loader=FileSystemLoader([ROOT / "config", ROOT / "docker"]),
         undefined=StrictUndefined,
+        bytecode_cache=_compiled(),
         keep_trailing_newline=True,
         trim_blocks=True,
         lstrip_blocks=True,

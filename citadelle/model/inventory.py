@@ -7,6 +7,7 @@ opens no door of another.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import cache
 
 from citadelle.model.network_variables import is_address
 from citadelle.model.roles import COPY, TOOLS, Role
@@ -67,6 +68,7 @@ class Certificate:
     file: str
 
 
+@cache
 def certificates(topology: Topology) -> tuple[Certificate, ...]:
     """Return every certificate of the cluster, in the order of the planes."""
     return (

@@ -41,7 +41,9 @@ def main(arguments: list[str]) -> None:
     if ours and arguments and not (QUESTIONS | INITDB) & {*arguments}:
         import yaml  # noqa: PLC0415  # a question is answered without it
 
-        postgresql = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))["postgresql"]
+        # libyaml's, where there is one: clients wait for two « postgres -C » in a switchover.
+        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+        postgresql = yaml.load(CONFIGURATION.read_bytes(), loader)["postgresql"]  # noqa: S506  # safe
         arguments = pinned(arguments, postgresql["parameters"])
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)

@@ -193,7 +193,7 @@ def _reads(vitals: Vitals) -> Iterator[Advice]:
             Urgency.LATER,
             f"{100 * share:.0f} % seulement des lectures trouvent leur page en mémoire",
             "Les données qui servent ne tiennent pas dans le cache de PostgreSQL.",
-            "augmentez PG_SHARED_BUFFERS_MB (un quart de PG_MEMORY_MB au plus) : « invoke roll »",
+            "augmentez PG_SHARED_BUFFERS_MB (un quart de PG_MEMORY_MB au plus) : « invoke up »",
         )
 
 

@@ -79,7 +79,7 @@ def test_file_holds_a_hash_only(
 def test_stats_socket_only_reads(
     container: Callable[[str], Host], balancer: str, order: str
 ) -> None:
-    """Whoever gets into the container still cannot cut the cluster off by its socket."""
+    """What asks for statistics cannot cut the cluster off by that socket."""
     command = f"echo %s | socat - {SOCKET}"
     assert container(balancer).check_output(command, order).strip() == "Permission denied"
 

@@ -339,8 +339,13 @@ SCENES = (
         ("AlertesNonParties",),
     ),
     Scene(
+        "renouvellement manqué",
+        {series("citadelle_certificate_end_timestamp_seconds", plane="rest"): "1700000"},
+        ("CertificatNonRenouvele",),
+    ),
+    Scene(
         "certificats oubliés",
         {series("citadelle_certificate_end_timestamp_seconds", plane="rest"): "90000"},
-        ("CertificatPresqueFini",),
+        ("CertificatNonRenouvele", "CertificatPresqueFini"),
     ),
 )

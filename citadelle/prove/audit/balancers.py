@@ -10,7 +10,7 @@ import httpx
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
-from citadelle.clients.haproxy import SOCKET
+from citadelle.clients.haproxy import ADMIN_SOCKET, SOCKET
 from citadelle.model.cluster import Cluster
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.control import Control, Finding
@@ -132,10 +132,10 @@ def _stats_socket(cluster: Cluster) -> Finding:
         argv = (cluster.topology.container(name), "socat", "-", SOCKET)
         said = engine.execute(*argv, stdin=b"show env\n").strip()
         if said != "Permission denied":
-            yield "la socket de pilotage obéit au-delà de la lecture"
-        mode = inside(cluster, name, "stat", "--format=%a", SOCKET).strip()
-        if mode != "600":
-            yield f"{SOCKET} en mode {mode}"
+            yield "la socket des statistiques obéit au-delà de la lecture"
+        for socket_ in (SOCKET, ADMIN_SOCKET):
+            if (mode := inside(cluster, name, "stat", "--format=%a", socket_).strip()) != "600":
+                yield f"{socket_} en mode {mode}"
 
     good = f"{', '.join(proxies(cluster))} : mode 600 ; « show env » : Permission denied"
     argv = ("sh", "-c", f"echo show env | socat - {SOCKET}")
@@ -215,7 +215,9 @@ CONTROLS = (
     Control("HA-01", "Chaque pair prouve son nom par un certificat", (), _proven),
     Control("HA-02", "Rien en clair vers une autre machine", (), _encrypted),
     Control("HA-03", "TLS 1.3 seulement, dans les deux sens", (), _minimum),
-    Control("HA-04", "La socket de pilotage ne fait que lire", (), _stats_socket),
+    Control(
+        "HA-04", "Sockets privées, statistiques en lecture seule", (), _stats_socket
+    ),
     Control("HA-05", "Page d'administration fermée et en lecture seule", (), _admin_page),
     Control("HA-06", "Un démarrage en clair s'arrête à la porte", (), _door),
     Control("HA-07", "HAProxy corrigé, sur une branche qui l'est encore", (), _version),

@@ -18,13 +18,14 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from citadelle import pki
 from citadelle.apply.actions import Change
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import etcd, etcd_users
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, images
+from citadelle.deploy import compose, containers, images
 from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
@@ -57,6 +58,8 @@ class Record:
     inputs: Mapping[str, str]
     history: Sequence[Mapping[str, Any]]
     reloaded: Mapping[str, float]
+    # build/compose.env, for a workstation that has none.
+    environment: Mapping[str, str]
 
 
 def inputs(cluster: Cluster) -> dict[str, str]:
@@ -75,11 +78,13 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         machine = places.machine(node.name).address
         priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
-    certificates = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/*.crt")))
+    authorities = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/ca.crt")))
+    first_end = datetime.fromtimestamp(min(pki.ends(cluster).values()), UTC)
     templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
     return found | {
         "datacenters": ", ".join(places.datacenters),
-        CERTIFICATES: _digest(b"".join(certificates)),
+        "autorités": _digest(b"".join(authorities)),
+        CERTIFICATES: f"jusqu'au {first_end:%Y-%m-%d %H:%M:%S} UTC",
         "version de Citadelle": _digest(
             b"".join(templates) + images.tag(cluster.topology, "").encode()
         ),
@@ -104,7 +109,7 @@ def read(cluster: Cluster) -> Record | None:
         return None
     try:
         said = json.loads(base64.b64decode(found[0]["value"]))
-        return Record(said["inputs"], said["history"], said["reloaded"])
+        return Record(said["inputs"], said["history"], said["reloaded"], said["environment"])
     except (ValueError, KeyError, TypeError):
         return None
 
@@ -118,19 +123,26 @@ def record(cluster: Cluster, only: str = "") -> None:
     before, now = read(cluster), inputs(cluster)
     if problem := conflict(cluster, before):
         raise CitadelleError(problem)
+    environment = compose.wanted(cluster)
     if only and before:
-        now = {**before.inputs, only: now[only]}
-    if before is None or before.inputs != now:
-        entry = {
-            "when": datetime.now(UTC).isoformat(timespec="seconds"),
-            "who": f"{getpass.getuser()}@{socket.gethostname()}",
-            "changes": [vars(one) for one in changes(before.inputs, now)] if before else [],
-        }
-        history = [*(before.history if before else ()), entry][-HISTORY:]
+        now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
+    if before is None or (before.inputs, before.environment) != (now, environment):
+        history = [*before.history] if before else []
+        if before is None or before.inputs != now:
+            history.append(_entry(changes(before.inputs, now) if before else []))
         # Both, should this command die before etcd has the new one.
         _remember(cluster.home, *_remembered(cluster.home), _identity(now))
-        _write(cluster, Record(now, history, before.reloaded if before else {}))
+        reloaded = before.reloaded if before else {}
+        _write(cluster, Record(now, history[-HISTORY:], reloaded, environment))
     _remember(cluster.home, _identity(now))
+
+
+def _entry(changed: Sequence[Change]) -> dict[str, Any]:
+    return {
+        "when": datetime.now(UTC).isoformat(timespec="seconds"),
+        "who": f"{getpass.getuser()}@{socket.gethostname()}",
+        "changes": [vars(one) for one in changed],
+    }
 
 
 def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
@@ -182,15 +194,20 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
     """Return, in French, what these files would undo; None when they come from the cluster's."""
     if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
         return None
-    if not (different := changes(known.inputs, inputs(cluster))):
+    different = changes(known.inputs, inputs(cluster))
+    # Certificates that last longer undo nothing.
+    if not (different := [c for c in different if c.name != CERTIFICATES or c.new < c.old]):
         return None
-    last = known.history[-1]
+    last, leaves = known.history[-1], [one.name for one in different] == [CERTIFICATES]
+    advice = (
+        "« invoke certs » renouvelle ceux d'ici, s'ils sont en fin de vie." if leaves else CATCH_UP
+    )
     return "\n".join(
         [
             f"Le cluster a été changé par {last['who']} le {shown(last)}, et les fichiers de ce "
             "poste n'en viennent pas. Ils remettraient :",
             *(f"  {change}" for change in different),
-            f"{CATCH_UP} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
+            f"{advice} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
         ]
     )
 

@@ -66,16 +66,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     pki.require(cluster)
     if scope.node:
         lifecycle.require_known(cluster.topology, scope.node)
-    try:
-        found = planning.make(cluster, scope)
-    except CitadelleError:
-        engine.require()
-        raise
-    if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
-        # As in the middle of a switchover: a moment later, nobody need be cut.
-        with suppress(CitadelleError):
-            lifecycle.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
-        found = planning.make(cluster, scope)
+    found = _plan(cluster, scope)
     if not strays:
         preflight.refuse_strays(cluster)
     if not found.online:
@@ -85,6 +76,20 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
         raise CitadelleError(problem)
     return planning.explained(cluster, found, scope)
+
+
+def _plan(cluster: Cluster, scope: Scope) -> Plan:
+    try:
+        found = planning.make(cluster, scope)
+    except CitadelleError:
+        engine.require()
+        raise
+    if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
+        # As in the middle of a switchover: a moment later, nobody need be cut.
+        with suppress(CitadelleError):
+            lifecycle.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
+        return planning.make(cluster, scope)
+    return found
 
 
 def run(
@@ -109,7 +114,7 @@ def run(
         approve(found)
         changed |= dict.fromkeys(one.name for action in found.actions for one in action.changes)
         scope = _carry_out(roll, found, scope)
-        found = planning.make(cluster, scope)
+        found = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower what its primary still has
             break
     else:
@@ -128,6 +133,8 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
     if not applied.conflict(cluster, found.observed.record):
         applied.record(cluster)
+    if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
+        compose.write(cluster)  # another workstation applied these files
     with steps.step("Écriture et lecture par chaque entrée"), ThreadPoolExecutor() as pool:
         # Once every PostgreSQL has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)
@@ -164,17 +171,27 @@ def online(roll: Roll, *, certificates: bool = False) -> None:
 
     With ``certificates``, deliver and reload those and nothing else.
     """
-    cluster, found = roll.cluster, prepare(roll.cluster)
+    cluster = roll.cluster
+    pki.require(cluster)
+    found = _plan(cluster, PENDING)
     rolling_only(replace(found, actions=found.of(Kind.REPLACE_ALL)))
-    if not (leader := found.observed.health.leader):
+    health, watch = found.observed.health, cluster.topology.watch
+    if not (holder := found.observed.containers.get(f"{health.leader}-net")):
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
     actions = (
         _certificates(found) if certificates else found.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     )
+    if health.silent:  # the alert must still come
+        actions = [one for one in actions if not (certificates and one.target in watch)]
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
     # Newer images may not be built yet.
-    image = found.observed.containers[f"{leader}-net"].image
-    _perform(roll, actions, partial(_deliver, roll, image, _renewed if certificates else None))
+    _perform(
+        roll, actions, partial(_deliver, roll, holder.image, _renewed if certificates else None)
+    )
+    if health.silent:
+        raise CitadelleError(
+            f"Fait, sauf sur {', '.join(health.silent)}, qui ne répond pas : relancez à son retour."
+        )
 
 
 def _renewed(path: str) -> bool:
@@ -201,9 +218,13 @@ def _certificates(found: Plan) -> list[Action]:
 def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     """Carry a plan out, or its start alone; return what is still asked for."""
     cluster, steps = roll.cluster, roll.steps
-    if found.of(Kind.REPLACE_ALL):
-        # Once compose.env is rewritten, nothing else says that old and new cannot work together.
-        files.replace(cluster.home.replacing, b"")
+    if everything := found.of(Kind.REPLACE_ALL):
+        if everything[0].changes:
+            # Once compose.env is this, nothing else says that old and new cannot work together.
+            lifecycle.have_images(cluster, steps)
+            files.replace(
+                cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
+            )
         steps.durations += lifecycle.up(cluster).durations
         return scope
     if any(not action.containers for action in found.of(Kind.START, Kind.ADD)):
@@ -229,6 +250,7 @@ def _serving(found: Plan) -> set[str]:
         return set()
     well = {name for name, word in health.containers.items() if word == "healthy"}
     well -= {*topology.pg} - {m.name for m in health.members if m.state == "streaming"}
+    well -= {f"{pooler}-net" for pooler in health.closed}
     well |= {health.leader}
     return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}
 

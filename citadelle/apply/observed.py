@@ -84,7 +84,8 @@ class Observed:
     # What differs in PostgreSQL's roles and databases, in French.
     accounts: tuple[str, ...] = ()
     record: Record | None = None
-    # build/compose.env, and those of its authorities that are still trusted.
+    # What all nodes were last given to agree on (build/compose.env), and
+    # those of its authorities that are still trusted.
     environment: Mapping[str, str] = field(default_factory=dict)
     trusted: frozenset[str] = frozenset()
     # A replacement of everything at once was cut short.
@@ -108,7 +109,9 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         up = any(member.healthy for member in seen.etcd)
         record = _attempt(pool, applied.read, cluster) if up else None
         edition, missing = _images(cluster, found)
-    environment = compose.read_env(cluster.home.compose_env)
+    known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
+    # The cluster's own memory first: this workstation's may be absent, or older.
+    environment = known.environment if known else local
     authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
     return Observed(
         health=seen,
@@ -121,17 +124,25 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         servers={node: said for node, asked in servers.items() if (said := asked.result())},
         shared=shared.result() if shared else None,
         accounts=(roles.result() if roles else None) or (),
-        record=record.result() if record else None,
+        record=known,
         environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
         trusted=frozenset(
             one
             for plane, one in authorities.items()
             if one and pki.trusts(cluster.home, plane, one)
         ),
-        interrupted=cluster.home.replacing.exists(),
+        interrupted=_interrupted(cluster, local),
         edition=edition,
         missing_images=missing,
     )
+
+
+def _interrupted(cluster: Cluster, environment: Mapping[str, str]) -> bool:
+    """Tell whether some nodes may have new ports or passwords, and others the old ones."""
+    begun, before = map(compose.read_env, (cluster.home.replacing, cluster.home.rotation))
+    password = cluster.settings.etcd_root_password.reveal()
+    rotating = before.get("ETCD_ROOT_PASSWORD", password) != password
+    return rotating or (bool(begun) and begun == environment)
 
 
 def _attempt(

@@ -15,7 +15,10 @@ from citadelle.deploy.reloadable import Effect
 from citadelle.model.roles import Container, Role
 
 # What may differ between two `build/compose.env` while old and new nodes work together.
-ROLLING = ("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN")
+ROLLING = (
+    *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
+    *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT"),
+)
 CLUSTER = "cluster"
 OUTAGE = "coupure du service, pour tous les clients"
 
@@ -65,13 +68,17 @@ def _replace_all(desired: Desired, observed: Observed) -> Action | None:
         return None
     changes = tuple(_cluster_wide(desired, observed))
     outdated = rollout.outdated(desired, observed)
-    closed = [p for p in observed.health.refusals if f"{p}-net" in outdated]
+    closed = [p for p in observed.health.closed if f"{p}-net" in outdated]
     if changes:
         reason = f"{', '.join(one.name for one in changes)} change pour tout le cluster à la fois"
     elif observed.interrupted:
-        reason = "un remplacement de tout le cluster a été interrompu"
-    elif not observed.health.leader and {*outdated} & {*running} & {*desired.topology.pg}:
-        reason = "PostgreSQL est à remplacer, et aucun primaire ne répond"
+        reason = "un changement de tout le cluster a été interrompu"
+    elif (
+        not observed.health.leader
+        and {*outdated} & {*running}
+        and {*running} & {*desired.topology.pg}
+    ):
+        reason = "des conteneurs sont à remplacer, et aucun primaire ne répond"
     elif len(closed) == len(desired.topology.pgbouncer):
         reason = "les ports de tous les PgBouncer changent"
     else:
@@ -102,7 +109,9 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
     if not any(one.started for one in observed.containers.values()):
         yield Action(Kind.START, CLUSTER, "rien ne tourne", "le service commence")
         return
-    new = [node for node in topology.nodes if topology.services(node)[0] not in observed.containers]
+    new = [
+        node for node in topology.nodes if health.containers[topology.services(node)[0]] == "absent"
+    ]
     if new and health.leader:
         yield from (Action(Kind.ADD, node, "nouveau nœud") for node in new)
     elif problems := unhealthy(observed):
@@ -113,7 +122,8 @@ def unhealthy(observed: Observed) -> list[str]:
     """Return the cluster's problems, but those that the plan's own actions cure."""
     health = observed.health
     # A new password of the application is refused until PostgreSQL has it.
-    cured = [f"{p} : {why}" for p, why in health.refusals.items()] if observed.accounts else []
+    logins = [f"{p} : {why}" for p, why in health.refusals.items() if p not in health.closed]
+    cured = logins if observed.accounts else []
     return [one for one in health.problems(health.new_containers) if one not in cured]
 
 
@@ -135,6 +145,8 @@ def _undelivered(desired: Desired, observed: Observed, reader: str) -> set[str]:
 
 def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
     for reader in desired.topology.readers:
+        if desired.topology.machine(reader.node).name in observed.health.silent:
+            continue
         if paths := tuple(sorted(_undelivered(desired, observed, reader.name))):
             changes = desired.causes.get(reader.name, ())
             yield Action(Kind.DELIVER, reader.name, _named(paths), changes=changes, files=paths)

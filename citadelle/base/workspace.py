@@ -52,7 +52,7 @@ class Home:
 
     @property
     def replacing(self) -> Path:
-        """There while every container is being replaced at once."""
+        """The next compose.env, while every container is being replaced at once."""
         return self.build / "remplacement"
 
     @property

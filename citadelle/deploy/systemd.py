@@ -15,7 +15,7 @@ from citadelle.model.cluster import Cluster
 def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
     """Write the service and its timer, and return their paths."""
     values = {
-        "name": cluster.name,
+        "cluster": cluster.name,
         # Not who runs this, perhaps by sudo: root would run another account's files.
         "user": cluster.home.env_file.stat().st_uid,
         "home": _quoted(f"{HOME_VARIABLE}={cluster.home.path}"),

@@ -28,6 +28,7 @@ from citadelle.pki import overlap
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
 # What a new replica cures.
 NO_STANDBY = "pas de réplica synchrone"
+CLOSED = "son port est fermé"
 
 
 @dataclass(frozen=True)
@@ -92,6 +93,11 @@ class Status:
         if any(member.alarm for member in self.etcd):
             return []
         return [node for node, primary in self.watched.items() if primary == self.leader]
+
+    @property
+    def closed(self) -> list[str]:
+        """The poolers that run, and do not listen on their published port."""
+        return [pooler for pooler, reason in self.refusals.items() if reason.startswith(CLOSED)]
 
     def lag_seconds(self, member: Member) -> float | None:
         """Return how late a member's data are, in seconds; None when unknown."""
@@ -289,7 +295,7 @@ def _refusals(
     """Yield the poolers that let no application in, and why; without a primary, all wait."""
     for pooler in poolers:
         if not pgbouncer.listens(cluster.topology, pooler):
-            yield pooler, f"son port est fermé (« invoke restart {pooler} »)"
+            yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
         elif leader and (reason := connect.refused_by(cluster, pooler)):
             yield pooler, f"l'application n'entre pas ({reason})"
 

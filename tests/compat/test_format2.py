@@ -11,6 +11,7 @@ from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.variables import Secret
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
+from tests.resilience._clients import served
 
 RELEASE = "d460831"
 PASSPHRASE = "quatre mots pour un essai\n"
@@ -38,13 +39,16 @@ def before(old, new):
         rows=sql(home, READ), extra=extra, moment=now(home), secrets=secrets(home), files=kept(home)
     )
     new.invoke("backup")
-    found.said = new.invoke("certs", "up")
+    with served(Cluster.load(home)) as found.loads:
+        found.said = new.invoke("certs", "up")
     return found
 
 
-def test_outage_is_announced(before):
-    """Every image is another one."""
-    assert "Coupure du service" in before.said
+def test_node_by_node(before):
+    """Every image is another one, and pooled clients saw nothing of it."""
+    assert "Coupure du service" not in before.said
+    assert "Bascule par Patroni" in before.said
+    assert [load.result.errors for load in before.loads] == [(), ()]
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])

@@ -57,7 +57,7 @@ class Model:
             dict(self.files),
             {node: self._server(node) for node in self.topology.pg},
             self.shared,
-            record=Record({}, [], dict(self.reloaded)),
+            record=Record({}, [], dict(self.reloaded), self.environment),
             environment=self.environment,
         )
 

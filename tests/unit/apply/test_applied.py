@@ -2,9 +2,11 @@
 
 import json
 import shutil
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from citadelle import pki
 from citadelle.apply import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -28,6 +30,7 @@ def homes(tmp_path, etcd):
     first.path.mkdir()
     env.create(first)
     env.place(first)
+    pki.ensure(Cluster.load(first))
     shutil.copytree(first.path, second.path)
     apply(first)
     return first, second
@@ -78,6 +81,19 @@ def test_renewal_does_not_record_what_waits(homes, etcd):
 
     apply(homes[0])
     assert etcd[-1].history[-1]["changes"] == [{"name": "LOG_DAYS", "old": "365", "new": "30"}]
+
+
+def test_certificates_only_go_forward(homes):
+    """A workstation from an earlier vault goes on once it has renewed its own."""
+    first, second = map(Cluster.load, homes)
+    later = datetime.now(UTC) + timedelta(days=70)
+    pki.ensure(first, later)
+    apply(first.home, applied.CERTIFICATES)
+
+    with pytest.raises(CitadelleError, match="invoke certs"):
+        apply(second.home)
+    pki.ensure(second, later + timedelta(days=1))
+    apply(second.home)
 
 
 def test_no_secret_is_remembered(homes, etcd):

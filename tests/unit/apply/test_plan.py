@@ -149,6 +149,20 @@ def test_interrupted_replacement_goes_on(ready):
     ]
 
 
+def test_new_application_password_is_no_outage(ready):
+    """The poolers refuse it until PostgreSQL has it, also beside new images."""
+    goal = wanted(ready.home)
+    seen = Model(goal).observe()
+    refusals = dict.fromkeys(goal.topology.pgbouncer, "l'application n'entre pas")
+    old = {
+        name: replace(one, image="citadelle/pod:ancien") for name, one in seen.containers.items()
+    }
+    seen = replace(seen, health=replace(seen.health, refusals=refusals), containers=old)
+    kinds = {action.kind for action in plan(goal, replace(seen, accounts=("mot de passe",)))}
+
+    assert kinds == {Kind.SQL, Kind.REPLACE, Kind.SWITCHOVER}
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_any_change_converges_safely(ready, seed):
     """One node at a time or an announced outage; also when it is cut short anywhere."""

@@ -1,8 +1,9 @@
 """A switchover does not wait a second for a PostgreSQL that has already stopped.
 
-When Patroni 4.1 sees the shutdown checkpoint while the postmaster still archives its last segment,
-it sleeps a second before it releases the lock (``on_shutdown`` in ha.py). Here the postmaster's
-end is waited for first: Patroni then goes on as after any quick stop. Imported by api.py.
+Patroni 4.1 looks at a stopping PostgreSQL once a second; and when it sees the shutdown checkpoint
+while the last segment is still being archived, it sleeps another one before it releases the lock
+(``on_shutdown`` in ha.py). Here it looks more often, and waits for the postmaster's end first: it
+then goes on as after any quick stop. Imported by api.py.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import psutil
+from patroni import postgresql
 from patroni.postgresql import Postgresql
 
 # One segment takes a quarter of it; behind a backlog, Patroni's own way is the quicker.
@@ -36,3 +38,4 @@ def _stop_without_sleep(
 
 
 Postgresql.stop = _stop_without_sleep
+postgresql.STOP_POLLING_INTERVAL = 0.05

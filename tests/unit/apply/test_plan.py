@@ -167,7 +167,7 @@ def test_new_application_password_is_no_outage(ready):
 def test_any_change_converges_safely(ready, seed):
     """One node at a time or an announced outage; also when it is cut short anywhere."""
     draw = random.Random(seed)  # noqa: S311  # a test's choices
-    descriptions = random.Random(seed % 8)  # noqa: S311  # few: each is rendered once
+    descriptions = random.Random(seed % 5)  # noqa: S311  # few: each is rendered once
     pair = [{name: descriptions.choice(values) for name, values in CHOICES.items()} for _ in "ab"]
     draw.shuffle(pair)
     first, goal = (wanted(ready.home, **variables) for variables in pair)

@@ -7,6 +7,7 @@ else asks for it.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from concurrent import futures
@@ -14,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 from citadelle.apply import transactions
-from citadelle.apply.transactions import Patience, Transaction
+from citadelle.apply.transactions import LONG_SECONDS, Patience, Transaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import console, plain
@@ -26,8 +27,10 @@ Found = TypeVar("Found")
 
 POLL_SECONDS = 0.1
 # After long transactions, so long without any: a client's next one would be long by then.
-CALM_SECONDS = 1.5
-# A database without a commit for so long has no short clients.
+CALM_SECONDS = LONG_SECONDS + 0.5
+# What was prepared longer ago is prepared again.
+STALE_SECONDS = 5.0
+# A database where no transaction begins for so long has no short clients.
 IDLE_SECONDS = 2.0
 # What its clients may wait: with the pause itself, less than query_wait_timeout (pgbouncer.ini).
 HELD_SECONDS = 25.0
@@ -70,29 +73,33 @@ class Drain:
         self.cluster, self.poolers, self.asked = cluster, poolers, wait
         writers = any(not database.read_only for database in poolers.databases)
         self.find = transactions.finder(cluster, writers=writers, direct=wait.direct)
-        self.started, self.calm_at = time.monotonic(), 0.0
+        self.started, self.prepared = time.monotonic(), -math.inf
+        self.calm_at: float | None = None
+        self.terminated = False
         # By database: its count of transactions and since when; whom an early pause may hold.
         self.counts: dict[str, tuple[int, float]] = {}
         self.early: dict[str, set[tuple[str, int]]] = {}
         self.named: set[tuple[str, str]] = set()
 
-    def wait(self) -> list[Transaction]:
-        """Wait until no transaction is long, and return those that were ended for it.
+    def wait(self) -> None:
+        """Wait until no transaction is long, or end those that are.
 
         Raises:
             CitadelleError: naming those that are left when patience ends.
         """
-        ended: list[Transaction] = []
-        prepare = self.asked.prepare
         while True:
-            if found := self._watching(self.find):
-                ended += self._deal_with(found)
-                prepare = self.asked.prepare
-            elif prepare:
-                self._watching(prepare)
-                prepare = None
-            elif time.monotonic() >= self.calm_at:
-                return ended
+            seen = self._watching(self.find)
+            found = [one for one in seen if one.seconds >= LONG_SECONDS or one.pool in self.early]
+            if self.calm_at is None:
+                # One that is about to be long would make the pause fail, every client behind it.
+                self.calm_at = time.monotonic() + LONG_SECONDS if seen else 0.0
+            if found and self._may_terminate():
+                self._terminate(found)
+                return
+            if found:
+                self._go_on_waiting(found)
+            elif time.monotonic() >= self.calm_at and not self._prepare():
+                return
             self._watching(lambda: time.sleep(POLL_SECONDS))
 
     def again(self) -> None:
@@ -119,21 +126,40 @@ class Drain:
             if futures.wait([task], POLL_SECONDS).done:
                 return task.result()
 
-    def _deal_with(self, found: list[Transaction]) -> list[Transaction]:
-        """End them, give up, or go on waiting; return those that were ended."""
-        waited, delay = time.monotonic() - self.started, self.asked.patience.terminate_after
-        if delay is not None and waited >= delay and not self.expired():
-            transactions.terminate(self.cluster, found)
-            console.print(f"  Transactions arrêtées :\n{plain(transactions.listed(found))}")
-            # Their clients may start over at once: that is the moment.
-            self.calm_at = 0.0
-            return found
+    def _prepare(self) -> bool:
+        """Prepare, unless it was just done; tell whether it was not. It takes no patience."""
+        start = time.monotonic()
+        if not self.asked.prepare or start - self.prepared < STALE_SECONDS:
+            return False
+        self._watching(self.asked.prepare)
+        self.prepared = time.monotonic()
+        self.started += self.prepared - start
+        return True
+
+    def _may_terminate(self) -> bool:
+        delay = self.asked.patience.terminate_after
+        due = delay is not None and time.monotonic() - self.started >= delay
+        return due and not (self.terminated and self.expired())
+
+    def _terminate(self, found: list[Transaction]) -> None:
+        """End them with their databases paused: their clients may start over at once."""
+        self._prepare()
+        self.early.clear()
+        for name in {one.pool for one in found} & {d.name for d in self.poolers.databases}:
+            self.poolers.begin(name)
+        self._watching(lambda: transactions.terminate(self.cluster, found))
+        self.terminated = True
+        console.print(f"  Transactions arrêtées :\n{plain(transactions.listed(found))}")
+
+    def _go_on_waiting(self, found: list[Transaction]) -> None:
+        """Name them and pause what can be; CitadelleError when patience has ended."""
+        waited = time.monotonic() - self.started
         if self.expired():
             raise CitadelleError(
                 f"Des transactions durent encore après {duration(waited)} d'attente :\n"
-                f"{transactions.listed(found)}\nRien n'a été changé, les clients continuent. "
-                "Relancez avec --wait SECONDES pour attendre davantage, ou --terminate-after "
-                "SECONDES pour les arrêter."
+                f"{transactions.listed(found)}\nLes clients continuent. Relancez après leur fin ; "
+                "switchover, up, roll, update et rotate attendent davantage avec --wait SECONDES, "
+                "et les arrêtent avec --terminate-after SECONDES."
             )
         if new := [one for one in found if (one.database, one.role) not in self.named]:
             self.named |= {(one.database, one.role) for one in new}
@@ -141,7 +167,6 @@ class Drain:
         self._pause_idle({one.pool for one in found} - self.early.keys())
         if any(one.pool not in self.early for one in found):
             self.calm_at = time.monotonic() + CALM_SECONDS
-        return []
 
     def _pause_idle(self, names: set[str]) -> None:
         totals, now = (

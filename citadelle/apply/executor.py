@@ -115,6 +115,10 @@ def run(
         changed |= dict.fromkeys(one.name for action in found.actions for one in action.changes)
         scope = _carry_out(roll, found, scope)
         found = _plan(cluster, scope)
+        if found.of(Kind.START):  # what was just added may still be starting
+            with suppress(CitadelleError):
+                lifecycle.wait_healthy(cluster, HEALTH_SECONDS)
+            found = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower what its primary still has
             break
     else:
@@ -332,6 +336,7 @@ def _restart(roll: Roll, action: Action) -> None:
         node_restart.primary(roll, node)
     # A failover may have made it the primary since the plan.
     elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
+        switchover.await_preferred(cluster, node)
         outcome = switchover.run(cluster, roll.steps, patience=roll.patience)
         roll.notes += [outcome.problem] if outcome.problem else []
         roll.wait_back(f"{node} devenu réplica")

@@ -16,7 +16,6 @@ import psycopg
 
 from citadelle.apply import deadman
 from citadelle.apply.drain import Drain, Wait
-from citadelle.apply.transactions import Transaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, wait_until
@@ -34,6 +33,8 @@ QUIET_POLL_SECONDS = 0.002
 MARGIN_SECONDS = 1.0
 # Between two renewals of the timers; and for an order to reach its pooler.
 RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
+# query_wait_timeout (pgbouncer.ini), of which a database paused early may have used a part.
+USUAL_WAIT_SECONDS = 60
 DEFAULT_WAIT = Wait()
 
 
@@ -50,8 +51,6 @@ class Pause:
     expired: list[Database] = field(default_factory=list)
     # Poolers that did not take RESUME: their own timers give it.
     unreached: set[str] = field(default_factory=set)
-    # The long transactions that were ended to get here.
-    terminated: list[Transaction] = field(default_factory=list)
 
     def resume(self, wanted: Callable[[Database], bool] = lambda _: True) -> None:
         """Let the clients of some databases, or of all that are left, go on."""
@@ -141,7 +140,7 @@ class _Holder:
         """Pause everything or nothing; again while a transaction begins just too early."""
         while True:
             with self._orders(self.databases) as orders:
-                self.pause.terminated += drain.wait()
+                drain.wait()
                 self.keep_alive(0)
                 self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS
                 if not (missed := self._give(orders, PAUSE_SECONDS)):
@@ -174,9 +173,12 @@ class _Holder:
     @contextmanager
     def _orders(self, databases: Sequence[Database]) -> Iterator[list[Order]]:
         with ExitStack() as stack:
-            opened = (pgbouncer.opened(self.cluster, d.pooler) for d in databases)
-            pairs = zip(databases, map(stack.enter_context, opened), strict=True)
-            yield [Order(d, f"PAUSE {d.name}", connection) for d, connection in pairs]
+            orders = []
+            for database in databases:
+                self.keep_alive()
+                connection = stack.enter_context(pgbouncer.opened(self.cluster, database.pooler))
+                orders.append(Order(database, f"PAUSE {database.name}", connection))
+            yield orders
 
     def _give(self, orders: Sequence[Order], seconds: float) -> list[Order]:
         _quiet(self.consoles)
@@ -190,7 +192,7 @@ def _patient(consoles: Collection[Connection], seconds: int) -> Iterator[None]:
     """Have no client cut for its wait: those of pgbouncer.ini are for a switchover."""
     try:
         for connection in consoles:
-            pgbouncer.wait_longer(connection, seconds)
+            pgbouncer.wait_longer(connection, seconds + USUAL_WAIT_SECONDS)
         yield
     finally:
         for connection in consoles:

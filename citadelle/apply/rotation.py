@@ -5,13 +5,16 @@ Interrupted, the same command goes on from what lies on disk.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
+from dataclasses import replace
 from functools import partial
 
 import httpx
 
 from citadelle import pki
-from citadelle.apply import applied, lifecycle, pause, planning, reload
+from citadelle.apply import applied, executor, lifecycle, pause, planning, reload
+from citadelle.apply.drain import Wait
+from citadelle.apply.node_restart import Roll
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
@@ -43,8 +46,6 @@ PASSWORDS = tuple(
 RELOAD_SECONDS = 120
 # Files travel to each machine meanwhile: more than a switchover takes.
 PAUSE_SECONDS = 30
-# Brings the cluster to what lies on disk, node by node.
-Apply = Callable[[Cluster], object]
 ADVANCE = {
     Stage.ALONE: overlap.announce,
     Stage.ANNOUNCED: overlap.hand_over,
@@ -52,7 +53,7 @@ ADVANCE = {
 }
 
 
-def authorities(cluster: Cluster, planes: Collection[str], apply: Apply) -> None:
+def authorities(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
     """Replace the authorities of these planes.
 
     All steps of a plane that components alone know; of the others one, for who is outside must
@@ -63,17 +64,22 @@ def authorities(cluster: Cluster, planes: Collection[str], apply: Apply) -> None
     # What an interruption left: no step before everybody has the last one. It may only now be
     # there: who is outside has not been given it.
     if planning.make(cluster).actions:
-        apply(cluster)
+        _apply(cluster, roll)
         planes = [plane for plane in planes if plane not in OUTSIDE]
-    _advance(cluster, planes, apply)
+    _advance(cluster, planes, roll)
 
 
-def _advance(cluster: Cluster, planes: Collection[str], apply: Apply) -> None:
+def _apply(cluster: Cluster, roll: Roll) -> None:
+    """Bring the cluster to what lies on disk now, node by node, with the roll's options."""
+    executor.run(replace(roll, cluster=cluster))
+
+
+def _advance(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
     """Take each plane a step further, and those inside the cluster to the end."""
     while planes:
         for plane in planes:
             ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
-        apply(cluster)
+        _apply(cluster, roll)
         planes = [
             plane
             for plane in planes
@@ -81,40 +87,40 @@ def _advance(cluster: Cluster, planes: Collection[str], apply: Apply) -> None:
         ]
 
 
-def everything(cluster: Cluster, apply: Apply) -> None:
+def everything(cluster: Cluster, roll: Roll) -> None:
     """Replace all that the cluster alone knows, and every certificate, in three rolls.
 
     The first one brings the new passwords, the new certificates and the new authorities at once:
     nodes with and without them work together.
     """
-    _change_passwords(cluster, apply)
+    _change_passwords(cluster, roll)
     cluster = Cluster.load(cluster.home)
     planes = [plane for plane in PLANES if plane not in OUTSIDE]
     for plane in planes:
         overlap.finish(cluster, plane)
     pki.renew(cluster)
-    _advance(cluster, planes, apply)
+    _advance(cluster, planes, roll)
 
 
-def certificates(cluster: Cluster, apply: Apply) -> None:
+def certificates(cluster: Cluster, roll: Roll) -> None:
     """Issue every certificate anew, with another key."""
     pki.renew(cluster)
-    apply(cluster)
+    _apply(cluster, roll)
 
 
-def passwords(cluster: Cluster, apply: Apply) -> None:
+def passwords(cluster: Cluster, roll: Roll) -> None:
     """Give every internal password another value; pooled clients wait for a second or two."""
-    _change_passwords(cluster, apply)
+    _change_passwords(cluster, roll)
     # Patroni's neighbours in its container read the passwords at their start.
-    apply(Cluster.load(cluster.home))
+    _apply(Cluster.load(cluster.home), roll)
 
 
-def _change_passwords(cluster: Cluster, apply: Apply) -> None:
+def _change_passwords(cluster: Cluster, roll: Roll) -> None:
     """Have everybody use the new ones; some still remember the old file.
 
     From etcd's on, `up` would end it too, with a cut: .env has the new ones.
     """
-    old, new = _renewed(cluster, apply)
+    old, new = _renewed(cluster, roll)
     steps, image = Steps(), images.name(new.topology, "pod")
     poolers = [c for c in new.topology.readers if c.role is Role.PGBOUNCER]
     with steps.step("etcd"):
@@ -133,7 +139,8 @@ def _change_passwords(cluster: Cluster, apply: Apply) -> None:
         delivery.deliver(new, image, poolers)
         _reload_poolers(new)
         old = new
-    with pause.paused(old, steps, seconds=PAUSE_SECONDS) as held, steps.step("PgBouncer"):
+    pausing = pause.paused(old, steps, seconds=PAUSE_SECONDS, wait=Wait(roll.patience))
+    with pausing as held, steps.step("PgBouncer"):
         # First: should a machine die now, the old password still opens everywhere.
         delivery.deliver(new, image, poolers)
         _change_roles(new, accounts.OWN_ROLES)
@@ -145,12 +152,12 @@ def _change_passwords(cluster: Cluster, apply: Apply) -> None:
     new.home.rotation.unlink()
 
 
-def _renewed(cluster: Cluster, apply: Apply) -> tuple[Cluster, Cluster]:
+def _renewed(cluster: Cluster, roll: Roll) -> tuple[Cluster, Cluster]:
     """Return the cluster with the old passwords, which are kept meanwhile, and with new ones."""
     kept = cluster.home.rotation
     if not kept.exists():
         # Nothing else may be pending: it would be delivered too.
-        apply(cluster)
+        _apply(cluster, roll)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
         files.replace(kept, compose.env_file(known).encode(), 0o600)
     before, cluster = compose.read_env(kept), Cluster.load(cluster.home)

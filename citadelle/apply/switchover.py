@@ -113,6 +113,23 @@ def run(
     return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
 
 
+def await_preferred(cluster: Cluster, leader: str) -> None:
+    """Give a standby of the preferred datacentre the time to be synchronous again.
+
+    While it restarted, a remote one may have taken its place, and would be promoted.
+    """
+    topology, patroni = cluster.topology, Patroni(cluster)
+    near = {n for n in topology.pg if not topology.is_remote(n) and topology.priority(n)} - {leader}
+
+    def missing() -> str | None:
+        ready = any(m.name in near and m.role == "sync_standby" for m in patroni.members())
+        return None if ready or not near else "le réplica synchrone est distant"
+
+    wait_until(
+        missing, "Réplica synchrone du centre préféré", STANDBY_SECONDS, "Voir « invoke status »."
+    )
+
+
 def _alone(patroni: Patroni, leader: str) -> str | None:
     """Return what the nodes do while none is a synchronous standby."""
     rows = _cluster(patroni, leader)["members"]

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
-from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
@@ -16,8 +15,8 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 
 WAIT_SECONDS = 120
-# From what age a transaction is long: a direct one holds nobody, it would only be cut.
-POOLED_SECONDS, DIRECT_SECONDS = 0.7, 2.0
+# From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
+SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
 ANSWER_SECONDS = 10
 SHOWN = 5
 # The cluster's own sessions come by a socket, and have no address.
@@ -25,12 +24,12 @@ LONG = f"""
 SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
   usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
 FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
-AND xact_start < clock_timestamp() - interval '{POOLED_SECONDS} s';
+AND xact_start < clock_timestamp() - interval '{SEEN_SECONDS} s';
 """  # noqa: S608  # a constant
 # By its start too: the session may have gone on to another client's transaction.
 TERMINATE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE pid = {:d} AND extract(epoch FROM xact_start) = {};
+WHERE (pid, extract(epoch FROM xact_start)) IN ({});
 """
 
 
@@ -80,7 +79,7 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
             return  # a replica that is down has no reader
         for pid, start, database, role, seconds, address in json.loads(said):
             pool = database + ("" if node == leader else "_ro") if address in poolers else ""
-            if pool or (direct and node == leader and seconds > DIRECT_SECONDS):
+            if pool or (direct and node == leader and seconds > LONG_SECONDS):
                 yield Transaction(node, pid, start, database, role, seconds, pool)
 
     def find() -> list[Transaction]:
@@ -93,9 +92,11 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
 
 def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
     """End their sessions; what they had not committed is rolled back."""
-    run = partial(postgres.run_sql, cluster.topology)
+    by_node: dict[str, list[str]] = {}
     for one in found:
-        run(one.node, TERMINATE.format(one.pid, Decimal(one.start)))
+        by_node.setdefault(one.node, []).append(f"({one.pid:d}, {Decimal(one.start)})")
+    for node, rows in by_node.items():
+        postgres.run_sql(cluster.topology, node, TERMINATE.format(", ".join(rows)))
 
 
 def listed(found: Sequence[Transaction]) -> str:

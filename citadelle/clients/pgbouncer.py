@@ -176,7 +176,7 @@ def clients(connection: Connection) -> int:
 
 
 def transactions(connection: Connection) -> dict[str, int]:
-    """Return how many transactions have ended, by database."""
+    """Return how many transactions have begun, by database."""
     return {
         row["database"]: int(row["total_xact_count"]) for row in _rows(connection, "SHOW STATS")
     }

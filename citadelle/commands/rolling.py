@@ -153,7 +153,8 @@ def switchover(
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
-            if long := transactions.finder(cluster, writers=True, direct=True)():
+            seen = transactions.finder(cluster, writers=True, direct=True)()
+            if long := [one for one in seen if one.seconds >= transactions.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(transactions.listed(long))}")
             return
         outcome = switchover_.run(cluster, Steps(), to, asked)
@@ -165,7 +166,7 @@ def switchover(
 @task(
     help={
         "node": "Un seul nœud (etcd1, pg2, haproxy1...) ; tous sinon.",
-        "pending": "Seulement ce qui attend, comme « invoke up », mais jamais de coupure.",
+        "pending": "Seulement ce qui attend, nœud par nœud : pour une tâche planifiée.",
         **DRAIN,
         **PATIENCE,
     }

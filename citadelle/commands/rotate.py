@@ -5,7 +5,7 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import executor, rotation
+from citadelle.apply import rotation
 from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
 from citadelle.apply.rotation import OUTSIDE
 from citadelle.apply.transactions import WAIT_SECONDS
@@ -49,24 +49,21 @@ def rotate(
     with operator("la même commande reprend où elle en était"), alone("rotate"):
         cluster = current_cluster()
         journal.refuse(cluster.home, "Remplacer des secrets")
-        planes, asked = _planes(authority), patience(wait, terminate_after)
-
-        def apply(changed: Cluster) -> None:
-            executor.run(work := Roll(changed, Steps(), drain, asked))
-            warn(work.notes)
-
+        planes = _planes(authority)
+        work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
         if all:
-            rotation.everything(cluster, apply)
+            rotation.everything(cluster, work)
             passwords = certificates = False
             planes = [plane for plane in planes if plane in OUTSIDE]
             cluster = current_cluster()
         if passwords:
-            rotation.passwords(cluster, apply)
+            rotation.passwords(cluster, work)
             cluster = current_cluster()
         if certificates:
-            rotation.certificates(cluster, apply)
+            rotation.certificates(cluster, work)
         if planes:
-            rotation.authorities(cluster, planes, apply)
+            rotation.authorities(cluster, planes, work)
+        warn(dict.fromkeys(work.notes))
         _show(cluster)
 
 

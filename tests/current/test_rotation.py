@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle import pki
-from citadelle.apply import executor, pause, planning, rotation
+from citadelle.apply import pause, planning, rotation
 from citadelle.apply.node_restart import Roll
 from citadelle.clients import etcd_users
 from citadelle.clients.etcd import Etcd, EtcdError
@@ -52,11 +52,6 @@ class Rotated:
     readers: Result
 
 
-def apply(cluster):
-    """As `invoke rotate` does."""
-    executor.run(Roll(cluster))
-
-
 @pytest.fixture(scope="module")
 def rotated(arena: Cluster) -> Rotated:
     """Replace every internal password, interrupted six times, then all authorities with them.
@@ -72,8 +67,8 @@ def rotated(arena: Cluster) -> Rotated:
             with pytest.MonkeyPatch.context() as cut:
                 cut.setattr(module, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):
-                    rotation.passwords(arena, apply)
-        rotation.everything(arena, apply)
+                    rotation.passwords(arena, Roll(arena))
+        rotation.everything(arena, Roll(arena))
     writers, readers = (load.result for load in seen)
     return Rotated(start, secrets, authorities, identity, writers, readers)
 

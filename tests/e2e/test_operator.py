@@ -52,6 +52,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "fencer",
         "packages_as_of",
         "backups",
+        "pending_changes",
         "silent_machines",
         "problems",
     }

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import psycopg
@@ -197,14 +199,28 @@ def test_long_transaction_is_waited_for(settled, arena, service):
 
 
 def test_long_transaction_is_ended_on_request(settled, arena):
-    """It alone sees an error, and is named."""
-    with connect.connection(arena, "pooled") as long, served(arena) as (writers, _):
-        long.execute("BEGIN")
-        long.execute("CREATE TABLE never ()")
-        done = invoke(arena.home, "switchover", "--terminate-after", "2")
-        with pytest.raises(psycopg.OperationalError):
-            long.execute("COMMIT")
+    """It alone sees an error, and is named; its client starts another one at once."""
+    stop, ended = threading.Event(), []
 
+    def retry():
+        while not stop.is_set():
+            try:
+                with connect.connection(arena, "pooled") as long:
+                    long.execute("BEGIN")
+                    while not stop.wait(0.2):
+                        long.execute("SELECT 1")
+            except psycopg.OperationalError as error:
+                ended.append(error)
+
+    with ThreadPoolExecutor(1) as pool, served(arena) as (writers, _):
+        client = pool.submit(retry)
+        try:
+            done = invoke(arena.home, "switchover", "--wait", "0", "--terminate-after", "2")
+        finally:
+            stop.set()
+        client.result()
+
+    assert len(ended) == 1
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Transactions arrêtées" in done.stdout
     assert place(arena).leader != settled.leader

@@ -27,6 +27,7 @@ FILES = {
     Role.PG: {
         "pg_hba.conf": Effect.RELOAD,
         PARAMETERS: Effect.RELOAD,
+        "restore.conf": Effect.NEXT_USE,
         # Only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,
     },
@@ -35,7 +36,7 @@ FILES = {
     ),
     Role.HOLDER: {FILTER: Effect.RELOAD},
     Role.GUARD: {FILTER: Effect.RELOAD},
-    Role.COPY: {"pg_hba.conf": Effect.NEXT_USE},
+    Role.COPY: dict.fromkeys(("pg_hba.conf", "restore.conf"), Effect.NEXT_USE),
     Role.WATCH: {EXPIRY_RULES: Effect.RELOAD},
 }
 # Roles that keep their certificates in memory; the others read them for each connection.

@@ -206,13 +206,6 @@ def shm_mb(s: Settings) -> int:
     return max(256, s.pg_memory_mb // 12, (s.pg_memory_mb - s.pg_shared_buffers_mb) // 4)
 
 
-def locks(s: Settings, connections: int) -> int:
-    """Return max_locks_per_transaction for a server of fewer connections, and as many locks."""
-    prepared = count(s, "max_prepared_transactions")
-    each = count(s, "max_locks_per_transaction")
-    return max(each, each * (s.pg_max_connections + prepared) // (connections + prepared))
-
-
 def more_shared_mb(s: Settings) -> int:
     """Return the shared memory that PG_SETTINGS adds to PostgreSQL's tables, in MiB."""
     prepared = count(s, "max_prepared_transactions")

@@ -18,8 +18,8 @@ from citadelle.recovery.relaunch import LEFT
 
 # It links the files of tables, whatever their size, and writes the catalogues anew.
 SECONDS = 3600
-# Replication slots at least, and PostgreSQL's default of connections.
-SLOTS, CONNECTIONS = 50, 100
+# Replication slots at least.
+SLOTS = 50
 # The new version's data while they are made.
 NEXT = f"{DATA}/version-suivante"
 
@@ -36,13 +36,14 @@ chown --reference={PGDATA} {NEXT}
 """
 # $1 and $2: the versions, $3: the superuser. No password: nobody else is in this container. Modules
 # that PostgreSQL takes at its start only are named, as are slots, which may be logical.
-# $4 to $6: room for as many slots, prepared transactions and locks as the cluster has.
+# $4 to $7: slots, prepared transactions, locks and connections. The last three as the cluster has
+# them: Patroni starts with no less than the control file says.
 UPGRADE = f"""
 cd /tmp
 echo 'local all all trust' > hba
 printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = 'pg_stat_statements,pgaudit'" \\
   'wal_level = logical' "max_replication_slots = $4" "max_prepared_transactions = $5" \\
-  "max_locks_per_transaction = $6" > server.conf
+  "max_locks_per_transaction = $6" "max_connections = $7" > server.conf
 old=/usr/lib/postgresql/$1/bin new=/usr/lib/postgresql/$2/bin
 $new/initdb --pgdata={NEXT} --username="$3" --encoding=UTF8 --locale=C.UTF-8 --data-checksums \\
   --allow-group-access --auth=peer > log 2>&1 &&
@@ -80,7 +81,10 @@ class Files:
         container = Confined(self.image, user="postgres", options=[*options, "--shm-size=256m"])
         s = self.cluster.settings
         slots = max(tuning.count(s, "max_replication_slots"), SLOTS)
-        room = (slots, tuning.count(s, "max_prepared_transactions"), tuning.locks(s, CONNECTIONS))
+        counts = (
+            tuning.count(s, n) for n in ("max_prepared_transactions", "max_locks_per_transaction")
+        )
+        room = (slots, *counts, s.pg_max_connections)
         words = ("upgrade", before, after, s.postgres_user, *map(str, room))
         try:
             container.run("sh", "-euc", UPGRADE, *words, seconds=SECONDS)

@@ -30,8 +30,11 @@ from wal_index import SEGMENT_BYTES, number
 
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
 SETTINGS = "/etc/citadelle/restore.conf"
-# The copy's connections (restore.conf): each has its share of the table of locks.
-CONNECTIONS = 20
+# Parameters that replay needs room in, by their names in the control file.
+ROOM = {
+    "max_prepared_xacts": "max_prepared_transactions",
+    "max_locks_per_xact": "max_locks_per_transaction",
+}
 LOOK_SECONDS = 1
 # What PostgreSQL's log says of a recovery; no client is connected until the last of them.
 FACTS = {
@@ -55,7 +58,8 @@ class RestoreError(Exception):
 def room(programs: str, data: Path) -> list[str]:
     """Return the options by which the data's prepared transactions and locks fit in the copy.
 
-    As many as the cluster had at the backup, or since (its control file), or has now.
+    As many as the cluster had at the backup, or since (its control file), or has now. No more:
+    after a restore in place, Patroni would start the primary with what the control file says.
     """
 
     def said(*argv: str) -> str:
@@ -65,14 +69,10 @@ def room(programs: str, data: Path) -> list[str]:
     control = said(f"{programs}/pg_controldata", str(data))
     then = {name: int(n) for name, n in re.findall(r"^(\w+) setting: +(\d+)$", control, re.M)}
     files = ("-D", str(data), f"--config-file={SETTINGS}")
-    now = int(said(f"{programs}/postgres.distrib", "-C", "max_prepared_transactions", *files) or 0)
-    prepared = max(then.get("max_prepared_xacts", 0), now)
-    each = then.get("max_locks_per_xact", 64)
-    table = each * (then.get("max_connections", 0) + prepared)
-    return [
-        f"--max-prepared-transactions={prepared}",
-        f"--max-locks-per-transaction={max(each, table // (CONNECTIONS + prepared))}",
-    ]
+    now = {
+        n: int(said(f"{programs}/postgres.distrib", "-C", n, *files) or 0) for n in ROOM.values()
+    }
+    return [f"--{name}={max(then.get(short, 0), now[name])}" for short, name in ROOM.items()]
 
 
 class Server:

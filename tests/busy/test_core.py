@@ -93,6 +93,8 @@ def test_point_in_time_restore(mixed):
     with connect.connection(cluster, "rw") as rw:
         rw.execute("DROP TABLE stays")
     assert status.observe(cluster).problems() == []
+    # The replay's own parameters are not left in force.
+    assert planning.make(Cluster.load(cluster.home)).actions == []
 
 
 def test_site_lost_then_back(mixed):

@@ -21,6 +21,7 @@ PASSPHRASE = "quatre mots du dictionnaire"
 
 def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) -> None:
     """Made anew, they would replace every container at once."""
+    cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
     primary(cluster, "pg1")
     vault.export(cluster.home, PASSPHRASE, tmp_path / "coffre.age")
     other = Home(tmp_path / "poste")

@@ -33,7 +33,7 @@ def lint(session: nox.Session) -> None:
     _python(session, "ruff", "format", "--check", ".")
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
     scripts = ["bootstrap", ".ci/run", "docker/tools/citadelle-etcdctl"]
-    scripts += ["docker/backup/pgbackrest-push"]
+    scripts += ["docker/backup/pgbackrest-push", "docker/pgbouncer/start"]
     scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay")]
     scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
     scripts += ["docker/monitor/fetch-wal", "docker/monitor/delta-restore"]

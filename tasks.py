@@ -62,7 +62,10 @@ GROUPS = {
         restore.restore_drop,
         restore.restore_forget,
     ),
-    "db": (databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
+    "db": (
+        *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
+        databases.db_slot,
+    ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),
 }

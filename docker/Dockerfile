@@ -104,14 +104,16 @@ ARG PGBOUNCER_MINIMUM
 RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && useradd -r -u ${UID_PGBOUNCER} -g pgbouncer -d /var/lib/citadelle pgbouncer \
  && apt-get update \
- && apt-get satisfy -y "pgbouncer (>= ${PGBOUNCER_MINIMUM}), postgresql-client-17" \
+ && apt-get satisfy -y "pgbouncer (>= ${PGBOUNCER_MINIMUM}), postgresql-client-17, python3" \
  && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
+COPY pgbouncer/start /usr/local/bin/start
+COPY pgbouncer/pools.py /usr/local/lib/citadelle/
 USER pgbouncer
 # SIGTERM would wait for every client to leave; SIGINT lets transactions end (PgBouncer, usage).
 STOPSIGNAL SIGINT
-ENTRYPOINT ["/usr/sbin/pgbouncer", "/etc/citadelle/pgbouncer.ini"]
+ENTRYPOINT ["/usr/local/bin/start"]
 
 # Builds wheels (run, not part of any image): pip and build tools of the image's own Python.
 FROM base AS wheels
@@ -129,11 +131,11 @@ RUN python3 -m venv /opt/patroni \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
 # Its way to etcd is kept beside ours, which looks at what comes that way.
-# Likewise its API, to which ours adds metrics, and a quicker switchover.
-COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py /tmp/
+# Likewise its API, to which ours adds metrics, a quicker switchover, and logical slots that wait.
+COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py patroni/logical.py /tmp/
 RUN cd /opt/patroni/lib/python3.*/site-packages/patroni \
  && mv dcs/etcd3.py dcs/etcd3_patroni.py && install -m 0644 /tmp/etcd3.py dcs/etcd3.py \
- && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py .
+ && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py /tmp/logical.py .
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.

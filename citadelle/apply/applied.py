@@ -78,6 +78,8 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         machine = places.machine(node.name).address
         priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
+    found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
+    found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
     authorities = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/ca.crt")))
     first_end = datetime.fromtimestamp(min(pki.ends(cluster).values()), UTC)
     templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
@@ -89,6 +91,11 @@ def inputs(cluster: Cluster) -> dict[str, str]:
             b"".join(templates) + images.tag(cluster.topology, "").encode()
         ),
     }
+
+
+def _declared(one: object) -> str:
+    """Return a digest of an entry of databases.yml, wherever it stands in the file."""
+    return f"databases.yml ({_digest(repr(one).encode())[:8]})"
 
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]:

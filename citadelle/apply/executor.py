@@ -31,7 +31,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts, collations
+from citadelle.databases import accounts, collations, declared
 from citadelle.deploy import compose, delivery, images, reloadable, validate
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
@@ -75,7 +75,14 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
         applied.refuse_older(cluster)
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
         raise CitadelleError(problem)
+    _check_declared(cluster, found)
     return planning.explained(cluster, found, scope)
+
+
+def _check_declared(cluster: Cluster, found: Plan) -> None:
+    if found.observed.declarations and (leader := found.observed.health.leader):
+        new = rollout.new_image(found.desired, found.observed, leader)
+        declared.check(cluster.topology, leader, new_image=bool(new))
 
 
 def _plan(cluster: Cluster, scope: Scope) -> Plan:
@@ -121,6 +128,7 @@ def run(
             found = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower what its primary still has
             break
+        _check_declared(cluster, found)
     else:
         raise CitadelleError(
             f"Appliqué, et toujours pas en vigueur ({planning.targets(found.actions)}) : « invoke "
@@ -135,6 +143,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
     cluster, steps, health = roll.cluster, roll.steps, found.observed.health
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
         roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
+    roll.notes += found.observed.lost
     if not applied.conflict(cluster, found.observed.record):
         applied.record(cluster)
     if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
@@ -313,11 +322,11 @@ def _act(roll: Roll, batch: Sequence[Action]) -> None:
     if action.kind in RESTARTS:
         _restart(roll, action)
         return
-    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}"):
+    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}") as tell:
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
         elif action.kind is Kind.SQL:
-            accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), tell)
         elif action.kind is Kind.CONFIGURE:
             lifecycle.share_configuration(cluster)
             reload.wait_shared(cluster)

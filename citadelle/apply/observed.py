@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from citadelle import pki
 from citadelle.apply import applied
+from citadelle.apply.actions import Change
 from citadelle.apply.applied import Record
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres
@@ -83,6 +84,9 @@ class Observed:
     shared: Mapping[str, Any] | None = None
     # What differs in PostgreSQL's roles and databases, in French.
     accounts: tuple[str, ...] = ()
+    declarations: tuple[Change, ...] = ()
+    # Declared databases and slots that have vanished, in French.
+    lost: tuple[str, ...] = ()
     record: Record | None = None
     # What all nodes were last given to agree on (build/compose.env), and
     # those of its authorities that are still trusted.
@@ -113,6 +117,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
     # The cluster's own memory first: this workstation's may be absent, or older.
     environment = known.environment if known else local
     authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
+    sql = (roles.result() if roles else None) or accounts.Pending()
     return Observed(
         health=seen,
         containers={
@@ -123,7 +128,9 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         files=files.result(),
         servers={node: said for node, asked in servers.items() if (said := asked.result())},
         shared=shared.result() if shared else None,
-        accounts=(roles.result() if roles else None) or (),
+        accounts=sql.reasons,
+        declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
+        lost=sql.lost,
         record=known,
         environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
         trusted=frozenset(

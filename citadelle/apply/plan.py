@@ -34,9 +34,8 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
     start = [*_start(desired, observed)]
     if not observed.health.leader:
         return [*build, *start]
-    accounts = (
-        [Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts))] if observed.accounts else []
-    )
+    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=observed.declarations)
+    accounts = [sql] if observed.accounts else []
     # The schema may need what only the new image has.
     late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)
     reloaded = [*reloads(desired, observed)]

@@ -111,7 +111,7 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
     except (CitadelleError, OSError):  # as for a new node, which has no certificates yet
         return ["Des changements attendent peut-être : « invoke plan » le dit."]
     if not (actions := found.changes):
-        return []
+        return [*found.observed.lost]
     record = found.observed.record
     if applied.conflict(cluster, record):
         what = "Le cluster a été changé depuis un autre poste"
@@ -119,7 +119,7 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
         what = "Le cluster s'écarte de ce qui a été appliqué"
     else:
         what = "Des changements attendent"
-    return [f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
+    return [*found.observed.lost, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
 
 
 def refuse_pending(cluster: Cluster) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
@@ -14,7 +13,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
-from citadelle.deploy import containers, delivery, reloadable, render
+from citadelle.deploy import containers, delivery, reloadable
+from citadelle.model import pools
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Container, Role
 
@@ -22,10 +22,6 @@ AT_ONCE = 4
 # Patroni takes a signal between two rounds, of PATRONI_LOOP_WAIT seconds at most.
 SECONDS, POLL_SECONDS = 120, 0.1
 PLACE = "/etc/citadelle"
-# A database of PgBouncer's: its port at HAProxy, and the connections that it may open.
-DATABASE = re.compile(
-    r"^(\w+) = .*?\bport=(\d+) .*?\bpool_size=(\d+) max_db_connections=(\d+)", re.MULTILINE
-)
 # What PostgreSQL would not take, as it sees its files (manual, 52.7 and 52.10).
 ERRORS = """
 SELECT 'pg_hba.conf, ligne ' || line_number || ' : ' || error FROM pg_hba_file_rules
@@ -133,8 +129,8 @@ def order_pooler(cluster: Cluster, pooler: str) -> None:
 
 def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
     order_pooler(cluster, container.name)
-    text = render.files(cluster.topology, container, "")["databases.ini"]
-    wanted = {name: tuple(rest) for name, *rest in DATABASE.findall(text)}
+    entries = pools.entries(cluster.settings)
+    wanted = {one.name: (one.port, one.most, one.session) for one in entries}
     with pgbouncer.opened(cluster, container.name) as connection:
         if pgbouncer.served(connection) != wanted:
             raise CitadelleError(

@@ -28,6 +28,7 @@ from citadelle.clients import engine, etcd, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Database
+from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import words
@@ -153,6 +154,7 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
         pause.found(cluster.topology, consoles)
     if problems:
         raise _refused(problems)
+    slots.await_copies(cluster.topology, leader, chosen)
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
 
 

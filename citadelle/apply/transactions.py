@@ -13,6 +13,7 @@ from citadelle.base.numbers import duration
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import entry
 
 WAIT_SECONDS = 120
 # From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
@@ -78,7 +79,7 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
                 raise
             return  # a replica that is down has no reader
         for pid, start, database, role, seconds, address in json.loads(said):
-            pool = database + ("" if node == leader else "_ro") if address in poolers else ""
+            pool = entry(database, "" if node == leader else "_ro") if address in poolers else ""
             if pool or (direct and node == leader and seconds > LONG_SECONDS):
                 yield Transaction(node, pid, start, database, role, seconds, pool)
 

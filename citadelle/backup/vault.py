@@ -40,6 +40,7 @@ def _alone(home: Home) -> tuple[Path, ...]:
     return (
         home.env_file,
         home.machines,
+        home.databases,
         home.signing_key,
         home.takeover,
         home.upgrade,

@@ -36,6 +36,11 @@ class Home:
         return self.path / "machines.yml"
 
     @property
+    def databases(self) -> Path:
+        """The applications' databases and roles; optional."""
+        return self.path / "databases.yml"
+
+    @property
     def build(self) -> Path:
         """Everything generated for this cluster."""
         return self.path / "build"

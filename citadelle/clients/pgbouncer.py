@@ -23,6 +23,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, ssh
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import identifier
 from citadelle.model.topology import Topology
 
 # PgBouncer's pseudo-database, and what it says of a RESUME without PAUSE (src/admin.c).
@@ -132,11 +133,13 @@ def databases(topology: Topology, pooler: str, connection: Connection) -> list[D
     ]
 
 
-def served(connection: Connection) -> dict[str, tuple[str, ...]]:
-    """Return each database's port at HAProxy and its bounds, the console's excepted."""
-    columns = ("port", "pool_size", "max_connections")
-    rows = _rows(connection, "SHOW DATABASES")
-    return {r["name"]: tuple(str(r[c]) for c in columns) for r in rows if r["name"] != CONSOLE}
+def served(connection: Connection) -> dict[str, tuple[int, int, bool]]:
+    """Return, for the applications' databases, the port, the bound, and whether by session."""
+    return {
+        row["name"]: (int(row["port"]), int(row["max_connections"]), row["pool_mode"] == SESSION)
+        for row in _rows(connection, "SHOW DATABASES")
+        if row["name"] not in (CONSOLE, "postgres")
+    }
 
 
 def read_again(connection: Connection) -> None:
@@ -191,7 +194,7 @@ def close_sessions(connection: Connection) -> None:
     """Close the clients that keep their connection: to PgBouncer they are never idle."""
     for row in _rows(connection, "SHOW DATABASES"):
         if row["pool_mode"] == SESSION:
-            _told(connection, f"KILL {row['name']}")
+            _told(connection, f"KILL {identifier(row['name'])}")
 
 
 def close_port(connection: Connection) -> None:
@@ -214,7 +217,7 @@ def _told(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any]]:
 def resume(connection: Connection, database: str) -> bool:
     """Let a database's clients go on; return whether it was still paused."""
     try:
-        connection.execute(f"RESUME {database}".encode())
+        connection.execute(f"RESUME {identifier(database)}".encode())
     except psycopg.DatabaseError as error:
         if NOT_PAUSED in str(error):
             return False

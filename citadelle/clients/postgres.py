@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from citadelle.clients import engine
+from citadelle.model import quoting
 from citadelle.model.topology import Topology
 
 # A client asks for TLS, the server agrees (PostgreSQL manual, 53.2.10).
@@ -12,6 +13,11 @@ SSL_ACCEPTED = b"S"
 CANCEL_REQUEST = bytes.fromhex("0000001004d2162e")
 # Tens of gigabytes of memory, to slow disks.
 CHECKPOINT_SECONDS = 1800
+# Whatever databases.yml sets for an application's sessions.
+OPTIONS = (
+    "-csearch_path= -cdatestyle=iso -cintervalstyle=postgres -cdefault_transaction_read_only=off "
+    r"-cdefault_transaction_isolation=read\\ committed"
+)
 
 
 def psql_argv(topology: Topology, *, database: str = "postgres") -> list[str]:
@@ -21,7 +27,8 @@ def psql_argv(topology: Topology, *, database: str = "postgres") -> list[str]:
     5.10.6). The role has the same setting, from the first ``up`` of this version on.
     """
     s = topology.settings
-    place = database if database == "postgres" else f"dbname={database} options=-csearch_path="
+    other = f"dbname={quoting.conninfo(database)} client_encoding=UTF8 options='{OPTIONS}'"
+    place = database if database == "postgres" else other
     return [
         "psql",
         "--host=/run/postgresql",

@@ -1,6 +1,9 @@
-"""More databases than the first, each for an application of its own."""
+"""Databases and roles of applications: one at a time, beside ``databases.yml``."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping
+from urllib.parse import quote
 
 from invoke.context import Context
 from invoke.tasks import task
@@ -8,80 +11,156 @@ from invoke.tasks import task
 from citadelle.apply import executor, planning
 from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import run_sql
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
-from citadelle.databases import accounts, extensions, imports
-from citadelle.model import env
+from citadelle.databases import accounts, declared, extensions, imports, slots, state
+from citadelle.model import catalog_edit, catalog_file, env, quoting, variables
+from citadelle.model.catalog import FILE, Extension
 from citadelle.model.cluster import Cluster
-from citadelle.model.variables import SQL_NAME, WORKLOAD_DATABASES
+from citadelle.model.variables import WORKLOAD_DATABASES
 
 
-@task(name="add", positional=["name"], help={"name": "Son nom : aussi celui de son rôle."})
-def db_add(_c: Context, name: str) -> None:
-    """Ajouter une base et son rôle, sans rien redémarrer.
+@task(
+    name="add",
+    positional=["name"],
+    iterable=["extension"],
+    auto_shortflags=False,
+    help={
+        "name": "Son nom.",
+        "owner": "Son rôle ; sinon, un rôle de son nom.",
+        "locale": "Ordre de tri : fr-FR, C… ; sinon APP_LOCALE.",
+        "encoding": "Jeu de caractères ; sinon UTF8.",
+        "extension": "Une extension à y créer ; se répète.",
+        "pool_mode": "Par PgBouncer : transaction, ou session.",
+        "pool_size": "Connexions réservées sur chaque PgBouncer ; sinon, selon la demande.",
+    },
+)
+def db_add(  # its options
+    _c: Context,
+    name: str,
+    owner: str = "",
+    locale: str = "",
+    encoding: str = "",
+    extension: list[str] | None = None,
+    pool_mode: str = "",
+    pool_size: str = "",
+) -> None:
+    """Ajouter une base et son rôle à databases.yml, et les créer sans rien redémarrer.
 
-    Exemple : invoke db.add dossiers
+    Exemple : invoke db.add synapse --locale C
     """
     with operator("la même commande reprend où elle en était"), alone("db.add"):
-        cluster = current_cluster()
-        if name in WORKLOAD_DATABASES:
-            raise CitadelleError(f"« {name} » est réservé à la charge mixte : prenez un autre nom.")
-        known = cluster.settings.extra_databases
-        if name not in known:
-            _refuse_taken(cluster, name)
-            # Nobody asked for them: they might restart every node.
-            planning.refuse_pending(cluster)
-            env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*known, name))})
-        cluster = Cluster.load(cluster.home)
-        executor.online(Roll(cluster))
-        if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), name):
-            new = f"« invoke db.password {name} » en donne un autre"
-            console.print(f"« {name} » existe déjà, et garde son mot de passe ; {new}.")
+        wanted = [word for words in extension or () for word in variables.listed(words)]
+        keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
+        keys |= {"pool_mode": pool_mode, "pool_size": pool_size}
+        cluster = declare(current_cluster(), name := named(name), keys)
+        role = cluster.settings.databases[name]
+        if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), role):
+            new = "« invoke db.password » en donne un autre"
+            console.print(plain(f"« {role} » existe déjà, et garde son mot de passe ; {new}."))
         else:
-            _give_password(cluster, name, cluster.settings.databases[name])
+            give_password(cluster, name, role)
+
+
+def named(name: str) -> str:
+    """Return a name as the file would have it; CitadelleError for one that cannot serve."""
+    try:
+        return catalog_file.name(name)
+    except ValueError as problem:
+        raise CitadelleError(f"{problem}.") from None
+
+
+def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
+    """Write a database into the file unless it is declared so, and create it."""
+    given = {key: value for key, value in keys.items() if value}
+    if name in WORKLOAD_DATABASES:
+        raise CitadelleError(f"« {name} » est réservé à la charge mixte : prenez un autre nom.")
+    leader = Patroni(cluster).require_leader()
+    if name not in cluster.settings.databases:
+        future = catalog_edit.added(cluster, name, given)[1]
+        found = declared.look(cluster.topology, leader)
+        if "owner" not in given and name in found.roles and name not in found.databases:
+            raise CitadelleError(
+                f"PostgreSQL a déjà un rôle « {name} » : --owner dit à qui sera cette base."
+            )
+        if future.settings.catalog.having("pg_cron") != cluster.settings.catalog.having("pg_cron"):
+            raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
+        declared.check(future.topology, leader)
+        # Nobody asked for them: they might restart every node.
+        planning.refuse_pending(cluster)
+        cluster = catalog_edit.add(cluster, name, given)
+    elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
+        raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")
+    executor.online(Roll(cluster))
+    found = declared.look(cluster.topology, leader)
+    if name not in found.databases:
+        raise CitadelleError("\n".join(state.lost(cluster.settings, found)))
+    return cluster
 
 
 @task(
     name="password",
     positional=["name"],
     help={
-        "name": "Sa base.",
+        "name": "Sa base, ou un rôle de databases.yml.",
         "second": "À un second compte, qui a les mêmes droits : l'autre reste valable.",
         "reader": "À un compte qui lit toute la base et n'y écrit rien.",
     },
 )
 def db_password(_c: Context, name: str, second: bool = False, reader: bool = False) -> None:
-    """Donner un nouveau mot de passe au rôle d'une base, ou à un autre compte.
+    """Donner un nouveau mot de passe à un rôle, à celui d'une base, ou à un autre compte.
 
     Sans coupure : --second, puis l'application change de compte, puis sans --second.
     """
     with operator():
         cluster = current_cluster()
-        s = cluster.settings
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
-        known = s.databases if second or reader else s.extra_databases
-        if name not in known:
-            advice = "" if second or reader else f" ; celui de {s.app_user} se change dans .env"
-            names = ", ".join(known) or "aucune"
-            raise CitadelleError(f"Pas une base : {name} (connues : {names}{advice}).")
-        leader, role = Patroni(cluster).require_leader(), s.databases[name]
+        base, role = _account(cluster, named(name), of_base=second or reader)
+        leader = Patroni(cluster).require_leader()
+        if role not in declared.look(cluster.topology, leader).roles:
+            raise CitadelleError(f"« {role} » n'existe pas encore : « invoke up » le crée.")
         if second:
             role = accounts.make_second(cluster.topology, leader, role)
         elif reader:
-            role = accounts.make_reader(cluster.topology, leader, name)
+            role = accounts.make_reader(cluster.topology, leader, base)
         # Who only reads does so on the replicas.
-        _give_password(cluster, name, role, f"{name}_ro" if reader else name)
+        give_password(cluster, base, role, "_ro" if reader else "")
+
+
+def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:
+    """Return the role that a name stands for, and a database that it enters."""
+    s = cluster.settings
+    roles = {role.name: role for role in s.catalog.roles if not (role.group or of_base)}
+    if name in roles and s.databases.get(name, name) != name:
+        raise CitadelleError(f"« {name} » est une base et un autre rôle : renommez ce rôle.")
+    if name not in s.databases | roles:
+        known = ", ".join(s.databases | roles)
+        raise CitadelleError(f"Pas une base, ni un compte : {name} (connus : {known}).")
+    role = s.databases.get(name, name)
+    if role == s.app_user and not of_base:
+        raise CitadelleError(f"Le mot de passe de {role} se change dans .env (APP_PASSWORD).")
+    entered = [name] if name in s.databases else [*s.catalog.profiles(roles[name])]
+    if not entered:
+        raise CitadelleError(
+            f"« {name} » n'entre dans aucune base : donnez-lui un profil ({FILE})."
+        )
+    return entered[0], role
 
 
 @task(
     name="extension",
     positional=["name"],
-    help={"name": "Son nom, par exemple vector.", "base": "La base ; sans elle, ce qu'il y a."},
+    help={
+        "name": "Son nom, par exemple vector.",
+        "base": "La base ; sans elle, ce qu'il y a.",
+        "schema": "Son schéma ; sinon public.",
+    },
 )
-def db_extension(_c: Context, name: str, base: str = "") -> None:
-    """Ajouter à une base une extension qui demande un superutilisateur.
+def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> None:
+    """Ajouter à une base une extension, et celles qu'elle requiert.
 
     Exemple : invoke db.extension vector --base app
     """
@@ -90,21 +169,43 @@ def db_extension(_c: Context, name: str, base: str = "") -> None:
         leader, s = Patroni(cluster).require_leader(), cluster.settings
         known = extensions.available(cluster.topology, leader)
         if not base:
-            console.print(f"À créer par cette commande : {', '.join(known)}.")
+            console.print(f"À créer par cette commande, avec --base : {', '.join(known)}.")
             return
         if base not in s.databases:
             raise CitadelleError(f"Pas une base : {base} (connues : {', '.join(s.databases)}).")
         if name not in known:
             raise CitadelleError(
-                f"{name} n'est pas de celles-là : {', '.join(known)}. L'application crée elle-même "
-                "les autres, si l'image les a (PG_EXTENSIONS)."
+                f"{name} n'est pas de celles-là : {', '.join(known)}. PG_EXTENSIONS, dans .env, "
+                "ajoute celles de Debian."
             )
-        schema = extensions.create(cluster.topology, leader, name, base)
-        console.print(
-            f"{name} est dans le schéma « {schema} » : {schema}.…, ou SET search_path = public, "
-            f"{schema}",
-            soft_wrap=True,
-        )
+        if name == "pg_cron":
+            raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
+        wanted = Extension(name, named(schema) if schema else "")
+        found = extensions.create(cluster.topology, leader, base, s.databases[base], [wanted])
+        console.print(plain(f"{name} est dans le schéma « {found[name]} » de « {base} »."))
+
+
+@task(
+    name="slot",
+    positional=["name"],
+    help={"name": "Son nom.", "drop": "Le supprimer : son consommateur devra tout recopier."},
+)
+def db_slot(_c: Context, name: str, drop: bool = False) -> None:
+    """Dire où en est un slot de réplication logique, ou le supprimer.
+
+    Encore dans databases.yml, « invoke up » le recrée à l'instant présent.
+    """
+    with operator():
+        cluster = current_cluster()
+        leader = Patroni(cluster).require_leader()
+        found = declared.look(cluster.topology, leader)
+        if name not in found.slots and (state.SLOT, name) not in found.applied:
+            known = ", ".join(found.slots) or "aucun"
+            raise CitadelleError(f"Pas un slot logique : {name} (connus : {known}).")
+        if drop:
+            slots.drop(cluster.topology, leader, name)
+            run_sql(cluster.topology, leader, declared.forgetting((state.SLOT, name)))
+        console.print(plain(slots.described(cluster.topology, leader, name)), soft_wrap=True)
 
 
 @task(
@@ -159,29 +260,28 @@ def db_import(
         console.print(f"« {name} » est ici : son application peut y écrire.")
 
 
-def _refuse_taken(cluster: Cluster, name: str) -> None:
-    """Raise CitadelleError for what is no name, or a role that somebody made for another use."""
-    if not SQL_NAME.fullmatch(name):
-        rule = "une minuscule, puis minuscules, chiffres ou « _ »"
-        raise CitadelleError(f"« {name} » refusé : {rule}.")
-    if name in accounts.others(cluster.topology, Patroni(cluster).require_leader()):
-        raise CitadelleError(f"PostgreSQL a déjà un rôle « {name} » : choisissez un autre nom.")
-
-
-def _give_password(cluster: Cluster, name: str, role: str, entry: str = "") -> None:
+def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> None:
     """Draw one, and show it once: PostgreSQL alone keeps what it needs to check it.
 
-    ``entry`` is the poolers' name for the database, when it is another.
+    ``suffix`` chooses among the poolers' entries for the database.
     """
-    password = env.draw()
+    password, s = env.draw(), cluster.settings
     accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
-    points = [point for point in cluster.topology.endpoints if point.service == "pooled"]
-    hosts = ",".join(f"{point.host}:{point.port}" for point in points)
-    authority = cluster.home.pki / "server" / "ca.crt"
-    console.print(
-        f"Base : {name}, utilisateur : {role}\n"
-        f"Mot de passe, montré cette seule fois : {password}\n"
-        f"postgresql://{role}@{hosts}/{entry or name}?sslmode=verify-full&sslrootcert={authority}",
-        soft_wrap=True,
-        highlight=False,
-    )
+    tls = f"sslmode=verify-full&sslrootcert={quote(str(cluster.home.pki / 'server' / 'ca.crt'))}"
+
+    def address(service: str, database: str) -> str:
+        points = (point for point in cluster.topology.endpoints if point.service == service)
+        hosts = ",".join(f"{point.host}:{point.port}" for point in points)
+        return f"postgresql://{quote(role, safe='')}@{hosts}/{quote(database, safe='')}?{tls}"
+
+    lines = [
+        f"Base : {name}, utilisateur : {role}",
+        f"Mot de passe, montré cette seule fois : {password}",
+        address("pooled", quoting.entry(name, suffix)),
+    ]
+    if not suffix and s.catalog.database(name).pool_mode != "session":
+        lines += ["Si l'application garde un état de session (PREPARE, LISTEN, SET) :"]
+        lines += [address("pooled", quoting.entry(name, "_session"))]
+    if s.pooling != "strict":
+        lines += ["Sans PgBouncer :", address("ro" if suffix else "rw", name)]
+    console.print(plain("\n".join(lines)), soft_wrap=True, highlight=False)

@@ -57,14 +57,18 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         if history:
             _history(cluster, as_json=json)
             return
-        actions = executor.prepare(cluster).actions
+        found = executor.prepare(cluster)
+        actions, lost = found.actions, found.observed.lost
         if json:
             outage = any(action.outage for action in actions)
-            _write({"actions": [action.as_json() for action in actions], "outage": outage})
-        elif actions:
+            _write({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
+            return
+        for line in lost:
+            console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
+        if actions:
             planning.show(actions)
             console.print("« invoke up » applique ce plan.")
-        else:
+        elif not lost:
             console.print("Rien à faire : le cluster est tel qu'il est décrit.")
 
 

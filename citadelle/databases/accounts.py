@@ -9,14 +9,18 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from psycopg import pq
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
+from citadelle.databases import declared, state
 from citadelle.deploy import render
+from citadelle.model.quoting import identifier, literal, suffixed
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.variables import READER, SECOND
@@ -29,28 +33,44 @@ READS = "Citadelle : compte de lecture"
 # A verifier is neither in pg_stat_activity nor among the slow statements of the log.
 UNSEEN = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
 SCHEMA = "postgresql/schema.sql.j2"
-VERIFIERS = "SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolcanlogin;"
+VERIFIERS = r"""
+SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid
+WHERE rolcanlogin AND rolname !~ '\n';
+"""
 APPLIED = r"""
 SELECT 'SELECT digest FROM citadelle.schema_version'
 WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
 """
 
 
-def ensure(topology: Topology, leader: str) -> bool:
+@dataclass(frozen=True)
+class Pending:
+    """What `ensure` would write: ``reasons`` are French; ``lost`` is what it would not."""
+
+    reasons: tuple[str, ...] = ()
+    differences: tuple[state.Difference, ...] = ()
+    lost: tuple[str, ...] = ()
+
+
+def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda _: None) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
-    return ensure_schema(topology, leader) or changed
+    changed |= ensure_schema(topology, leader)
+    return declared.ensure(topology, leader, tell) or changed
 
 
-def pending(topology: Topology, leader: str) -> tuple[str, ...]:
-    """Return, in French, what `ensure` would write."""
-    *roles, last = run_sql(topology, leader, f"{VERIFIERS}\n\\echo - -\n{APPLIED}").splitlines()
-    known, s = _by_role(roles), topology.settings
+def pending(topology: Topology, leader: str) -> Pending:
+    """Return what `ensure` would write, from one look."""
+    sql = f"{VERIFIERS}\n\\echo\n{APPLIED}\n\\echo\n{state.QUERY}"
+    verifiers, digest, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
+    known, s, found = _by_role(verifiers.splitlines()), topology.settings, state.State.parse(rest)
     pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
-    found = [
+    reasons = [
         f"mot de passe de {u}" for u, password in pairs if not verifies(known.get(u, ""), password)
     ]
-    return (*found, *(["bases et droits"] if last != _digest(s) else []))
+    differences = tuple(state.differences(topology, found))
+    reasons += ["bases et droits"] if differences or digest.strip() != _digest(s) else []
+    return Pending(tuple(reasons), differences, tuple(state.lost(s, found)))
 
 
 def ensure_roles(
@@ -72,12 +92,6 @@ def ensure_roles(
     return bool(orders)
 
 
-def others(topology: Topology, leader: str) -> list[str]:
-    """Return the roles that have no database of their name: they are for something else."""
-    sql = "SELECT rolname FROM pg_roles WHERE rolname NOT IN (SELECT datname FROM pg_database);"
-    return run_sql(topology, leader, sql).split()
-
-
 def may_enter(topology: Topology, leader: str, role: str) -> bool:
     """Tell whether a role was already given a password."""
     return role in _verifiers(partial(run_sql, topology, leader))
@@ -85,7 +99,7 @@ def may_enter(topology: Topology, leader: str, role: str) -> bool:
 
 def give_password(topology: Topology, leader: str, role: str, password: str) -> None:
     """Let a role log in with this password, and no other, from now on."""
-    order = f"ALTER ROLE \"{role}\" LOGIN PASSWORD '{verifier(role, password)}';"
+    order = f"ALTER ROLE {identifier(role)} LOGIN PASSWORD '{verifier(role, password)}';"
     run_sql(topology, leader, UNSEEN + order)
 
 
@@ -94,8 +108,11 @@ def make_second(topology: Topology, leader: str, role: str) -> str:
 
     Whoever changes from one to the other owns and may do the same.
     """
-    name = f"{role}{SECOND}"
-    rights = f'GRANT "{role}" TO "{name}"; ALTER ROLE "{name}" SET role = \'{role}\';'
+    name = suffixed(role, SECOND)
+    second = identifier(name)
+    rights = (
+        f"GRANT {identifier(role)} TO {second}; ALTER ROLE {second} SET role = {literal(role)};"
+    )
     run_sql(topology, leader, _made(name) + rights)
     return name
 
@@ -106,25 +123,23 @@ def make_reader(topology: Topology, leader: str, database: str) -> str:
     Not by pg_read_all_data: it also reads everybody's password verifiers.
     """
     owner = topology.settings.databases[database]
-    name = f"{owner}{READER}"
-    known = f"SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = '{name}';"  # noqa: S608  # a name of .env's, checked there
+    name = suffixed(owner, READER)
+    known = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = "
+    known += f"{literal(name)};"
     if run_sql(topology, leader, known) not in ("", f"{READS}\n"):
         raise CitadelleError(
             f"PostgreSQL a déjà un rôle « {name} », fait par quelqu'un d'autre : renommez-le "
             "(ALTER ROLE … RENAME TO …)."
         )
-    rights = f'GRANT CONNECT ON DATABASE "{database}" TO "{name}";'
-    comment = f"COMMENT ON ROLE \"{name}\" IS '{READS}';"
-    run_sql(topology, leader, _made(name) + rights + comment)
-    reads = render.template("postgresql/lecture.sql.j2", owner=owner, reader=name)
-    run_sql(topology, leader, reads, database=database)
+    run_sql(topology, leader, f"{_made(name)}COMMENT ON ROLE {identifier(name)} IS '{READS}';")
+    run_sql(topology, leader, declared.rights(owner, name, writes=False), database=database)
     return name
 
 
 def _made(role: str) -> str:
     """Return SQL that makes a role unless it is there."""
-    there = f"SELECT FROM pg_roles WHERE rolname = '{role}'"
-    return f"SELECT 'CREATE ROLE \"{role}\"' WHERE NOT EXISTS ({there}) \\gexec\n"
+    order = literal(f"CREATE ROLE {identifier(role)}")
+    return f"SELECT {order} WHERE to_regrole({literal(identifier(role))}) IS NULL \\gexec\n"
 
 
 def _verifiers(run: Callable[[str], str]) -> dict[str, str]:
@@ -165,7 +180,7 @@ def verifies(stored: str, password: str) -> bool:
 
 
 def ensure_schema(topology: Topology, leader: str) -> bool:
-    """Create databases and grants, and change no password; return whether anything was written."""
+    """Create the cluster's own objects and grants; return whether anything was written."""
     digest = _digest(topology.settings)
     if _applied(topology, leader) == digest:
         return False

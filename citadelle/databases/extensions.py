@@ -1,59 +1,56 @@
-"""Extensions that only a superuser creates, in an application's database."""
+"""Extensions in an application's database, where it expects them."""
 
 from __future__ import annotations
 
-from citadelle.base.errors import CitadelleError
+import json
+from collections.abc import Sequence
+
 from citadelle.clients.postgres import run_sql
+from citadelle.deploy import render
+from citadelle.model.catalog import Extension
 from citadelle.model.topology import Topology
 
-# Neither those that applications create themselves, nor Citadelle's, nor dblink, which connects
-# anybody to anywhere; each with the schema that it asks for, if any.
-AVAILABLE = """
-SELECT DISTINCT ON (a.name) a.name || ' ' || coalesce(v.schema, 'ext_' || a.name)
-FROM pg_available_extensions a JOIN pg_available_extension_versions v
-  ON v.name = a.name AND v.version = a.default_version
-WHERE a.name NOT IN ('dblink', 'pgaudit', 'plpgsql') AND NOT v.trusted ORDER BY a.name;
-"""
-
-# What it requires is in its way too, with the schema where that is.
-OPEN = """
-SELECT e.extname FROM pg_catalog.pg_available_extension_versions v
-JOIN pg_catalog.pg_available_extensions a ON a.name = v.name AND a.default_version = v.version
-JOIN pg_catalog.pg_extension e ON e.extname = ANY (v.requires)
-JOIN pg_catalog.pg_namespace n ON n.oid = e.extnamespace
-JOIN pg_catalog.pg_roles r ON r.oid = n.nspowner
-WHERE v.name = '{}' AND NOT r.rolsuper;
+TEMPLATE = "postgresql/extension.sql.j2"
+# Definitions of the database wait so long, at most, behind its open transactions.
+WAIT_SECONDS = 60
+# PostGIS takes seconds; a loaded machine, many times that.
+SECONDS = 900
+# Neither Citadelle's own, nor dblink, which connects anybody to anywhere.
+AVAILABLE = "SELECT name FROM pg_available_extensions WHERE name NOT IN ('dblink', 'pgaudit')"
+INSTALLED = """
+SELECT json_object_agg(extname, nspname)
+FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace;
 """
 
 
-def available(topology: Topology, leader: str) -> dict[str, str]:
-    """Return those that the image has, and the schema that each goes to."""
-    rows = run_sql(topology, leader, AVAILABLE).splitlines()
-    return dict(row.split() for row in rows)
+def available(topology: Topology, leader: str) -> list[str]:
+    """Return those that the image has."""
+    return run_sql(topology, leader, f"{AVAILABLE} ORDER BY 1;").split()
 
 
-def create(topology: Topology, leader: str, name: str, database: str) -> str:
-    """Create one in a schema of its own, which its application may use; return the schema.
+def installed(topology: Topology, leader: str, database: str) -> dict[str, str]:
+    """Return those of a database, each with its schema."""
+    return json.loads(run_sql(topology, leader, INSTALLED, database=database).strip() or "{}")  # type: ignore[no-any-return]  # as selected
 
-    The schema is new, and stays the superuser's: where an application can write, it could set a
-    trap for whoever creates or updates an extension.
+
+def create(
+    topology: Topology, leader: str, database: str, owner: str, wanted: Sequence[Extension]
+) -> dict[str, str]:
+    """Create those that a database lacks, with what they require; return all that it has then.
+
+    One that is there already stays in its schema.
 
     Raises:
-        CitadelleError: with PostgreSQL's reason, the schema being there already among others.
+        CitadelleError: with PostgreSQL's reason; none is created then.
     """
-    if found := run_sql(topology, leader, OPEN.format(name), database=database).split():
-        other = found[0]
-        raise CitadelleError(
-            f"{name} s'appuie sur {other}, que l'application a créée dans un schéma à elle : son "
-            "code y aurait les droits du superutilisateur. Supprimez-la (DROP EXTENSION), puis, "
-            f"par « invoke psql --path superuser » : \\connect {database}\n"
-            f"CREATE SCHEMA ext_{other}; CREATE EXTENSION {other} SCHEMA ext_{other};"
-        )
-    schema = available(topology, leader)[name]
-    order = (
-        f'BEGIN; CREATE SCHEMA "{schema}"; CREATE EXTENSION "{name}" SCHEMA "{schema}"; '
-        # To all who enter this database: its application's accounts.
-        f'GRANT USAGE ON SCHEMA "{schema}" TO PUBLIC; COMMIT;'
-    )
-    run_sql(topology, leader, order, database=database)
-    return schema
+    there = installed(topology, leader, database)
+    if not (missing := [one for one in wanted if one.name not in there]):
+        return there
+    sql = render.template(TEMPLATE, extensions=missing, owner=owner, update=0, seconds=WAIT_SECONDS)
+    run_sql(topology, leader, sql, database=database, seconds=SECONDS)
+    return installed(topology, leader, database)
+
+
+def update_sql(oid: int) -> str:
+    """Return SQL that brings one to the version of the image."""
+    return render.template(TEMPLATE, extensions=(), update=oid, seconds=WAIT_SECONDS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import nat, tuning
+from citadelle.model import nat, pools, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -84,6 +84,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "repository": topology.backup,
         "audited": audited(topology),
         "chosen": tuning.local(topology.settings),
+        "accesses": topology.settings.catalog.accesses(),
     }
 
 
@@ -164,7 +165,17 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "front": topology.address(container.node, "front"),
         "machine": topology.gateway_address("front"),
         "upstream": LOAD_BALANCERS,
+        "accesses": topology.settings.catalog.accesses(),
+        "entries": pools.entries(topology.settings),
     }
+
+
+def _import(topology: Topology, _container: Container) -> dict[str, object]:
+    s = topology.settings
+    former = {s.import_port: (s.import_address, s.import_port)} if s.import_address else {}
+    # Those that may join later too: its node would restart for each.
+    pods = [topology.address(node, "pg") for node in reserved("pg")]
+    return {"pods": pods, "servers": former | s.catalog.foreign}
 
 
 def _guard(topology: Topology, container: Container) -> dict[str, object]:
@@ -262,8 +273,7 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.JOBS: _backup,
     Role.MIRROR: lambda _t, _c: {"kind": "sftp"},
     Role.S3: lambda _t, _c: {"kind": "s3"},
-    # Those that may join later too: its node would restart for each.
-    Role.IMPORT: lambda t, _: {"pods": [t.address(node, "pg") for node in reserved("pg")]},
+    Role.IMPORT: _import,
     Role.COPY: _nothing,
     **dict.fromkeys((Role.METRICS, Role.DISK), _metrics),
     Role.WATCH: _watch,

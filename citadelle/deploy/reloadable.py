@@ -33,7 +33,8 @@ FILES = {
     },
     Role.PGBOUNCER: dict.fromkeys(
         ("pgbouncer.ini", "databases.ini", "pgbouncer_hba.conf", "userlist.txt"), Effect.RELOAD
-    ),
+    )
+    | {"pools.ini": Effect.NEXT_USE},
     Role.HOLDER: {FILTER: Effect.RELOAD},
     Role.GUARD: {FILTER: Effect.RELOAD},
     Role.COPY: dict.fromkeys(("pg_hba.conf", "restore.conf"), Effect.NEXT_USE),

@@ -15,7 +15,7 @@ from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
-from citadelle.model import passwords
+from citadelle.model import passwords, quoting
 from citadelle.model.roles import Container, Role
 from citadelle.model.topology import Topology
 
@@ -39,6 +39,7 @@ TEMPLATES = {
     Role.PGBOUNCER: {
         "pgbouncer.ini": "pgbouncer/pgbouncer.ini.j2",
         "databases.ini": "pgbouncer/databases.ini.j2",
+        "pools.ini": "pgbouncer/pools.ini.j2",
         "pgbouncer_hba.conf": "pgbouncer/pgbouncer_hba.conf.j2",
         "userlist.txt": "pgbouncer/userlist.txt.j2",
     },
@@ -111,6 +112,8 @@ def _environment() -> Environment:
         lstrip_blocks=True,
     )
     found.filters.update(pgpass=passwords.pgpass, userlist=passwords.userlist)
+    for quote in (quoting.identifier, quoting.literal, quoting.entry, quoting.pooler_value):
+        found.filters[quote.__name__] = quote
     return found
 
 

@@ -1,4 +1,4 @@
-"""One cluster: what ``.env`` and ``machines.yml`` describe, and where its files lie."""
+"""One cluster: what ``.env``, ``machines.yml`` and ``databases.yml`` describe, and its home."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import env, env_file, rules_places
+from citadelle.model import catalog_file, env, env_file, rules_catalog, rules_places
 from citadelle.model.places import Places
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 
 def described(settings: Settings, places: Places) -> Topology:
-    """Return what both files say together; CitadelleError with each contradiction, one a line."""
+    """Return what the files say together; CitadelleError with each contradiction, one a line."""
     topology = Topology(settings, places)
-    if problems := list(rules_places.refused(topology)):
+    if problems := [*rules_places.refused(topology), *rules_catalog.refused(topology)]:
         raise CitadelleError("\n".join(problems))
     return topology
 
@@ -37,8 +37,10 @@ class Cluster:
 
     @classmethod
     def load(cls, home: Home) -> Cluster:
-        """Return the cluster of a home, as ``.env`` and ``machines.yml`` describe it now."""
-        return cls(described(env_file.load(home.env_file), env.load_places(home)), home)
+        """Return the cluster of a home, as its files describe it now."""
+        settings = env_file.load(home.env_file)
+        settings = dataclasses.replace(settings, declared=catalog_file.load(home.databases))
+        return cls(described(settings, env.load_places(home)), home)
 
     @property
     def settings(self) -> Settings:

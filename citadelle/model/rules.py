@@ -10,11 +10,10 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from citadelle.model import tuning
+from citadelle.model.quoting import ENTRIES
 from citadelle.model.settings import KINDS, Settings
 from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
 
-# What follows a database's name at PgBouncer: read/write, read only, one session for each client.
-SHOWN = ("", "_ro", "_session")
 # What a session takes that has looked at the whole catalogue (seen: 5.6 MiB), in MiB, and what is
 # left for Patroni and for shared memory of parallel queries.
 SESSION_MB, BESIDE_MB = 6, 512
@@ -116,21 +115,11 @@ def _databases_are_apart(s: Settings) -> Iterator[str]:
     others = {f"{role}{suffix}" for role in (s.app_user, *more) for suffix in (SECOND, READER)}
     for name in others & {*users, *more}:
         yield f"« {name} » est le nom d'un autre compte d'une base (« invoke db.password »)"
-    shown = Counter(f"{name}{suffix}" for name in (s.app_database, *more) for suffix in SHOWN)
+    shown = Counter(f"{name}{suffix}" for name in (s.app_database, *more) for suffix in ENTRIES)
     for name in dict.fromkeys(more):
         ours = name in users or (name.startswith("citadelle_") and name not in WORKLOAD_DATABASES)
-        if ours or any(shown[f"{name}{suffix}"] > 1 for suffix in SHOWN):
+        if ours or any(shown[f"{name}{suffix}"] > 1 for suffix in ENTRIES):
             yield f"EXTRA_DATABASES : « {name} » est déjà le nom d'un rôle ou d'une base"
-
-
-def _databases_share_connections(s: Settings) -> Iterator[str]:
-    """PostgreSQL has no more connections for two databases than for one."""
-    count, pool, sessions = 1 + len(s.extra_databases), s.pgbouncer_pool_size, s.pgbouncer_sessions
-    if count > 1 and min(sessions, pool - sessions) < count:
-        yield (
-            f"{count} bases se partagent PGBOUNCER_SESSIONS = {sessions} et les autres connexions "
-            f"de PGBOUNCER_POOL_SIZE = {pool} : il en faut une de chaque par base"
-        )
 
 
 def memory_needed(s: Settings) -> int:
@@ -198,7 +187,6 @@ RULES = (
     _clients_leave_room,
     _sessions_leave_transactions,
     _databases_are_apart,
-    _databases_share_connections,
     _memory_holds_all_sessions,
     _alerts_know_where_to_go,
     _outside_servers_are_outside,

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
+from functools import cached_property
 from ipaddress import IPv4Network
 
 from citadelle.model import network_variables as net
 from citadelle.model import tuning
 from citadelle.model import variables as v
+from citadelle.model.catalog import Catalog, Database
 from citadelle.model.planning import Appointment
 from citadelle.model.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.variables import Secret
@@ -24,6 +26,8 @@ POOLER_EXTRA = LOOKUPS + 3
 # Connections past the bounds that are read all the same: an application that has taken all its
 # places may still cancel a statement. They come one at a time.
 SPARE = 10
+# By the end of their package's name.
+PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
 
 
 @dataclass(frozen=True)
@@ -170,18 +174,34 @@ class Settings:
     import_address: str = net.address(optional=True)
     import_port: int = v.port("ancien serveur", low=1)
 
+    # No variable: what databases.yml says.
+    declared: Catalog = dataclasses.field(default_factory=Catalog, repr=False)
+
+    @cached_property
+    def catalog(self) -> Catalog:
+        """Every application's database and role: those of ``.env``, then of ``databases.yml``."""
+        first = Database(self.app_database, self.app_user, audited=self.audited)
+        return self.declared.over((first, *(Database(n, n) for n in self.extra_databases)))
+
     @property
     def databases(self) -> dict[str, str]:
         """The role of each application's database: all that is in it is its own."""
-        return {self.app_database: self.app_user} | {name: name for name in self.extra_databases}
+        return {one.name: one.owner for one in self.catalog.databases}
 
     @property
-    def accounts(self) -> dict[str, str]:
-        """Who enters each application's database: its role and that one's two more accounts."""
-        return {
-            name: ",".join(f"{role}{suffix}" for suffix in ("", v.SECOND, v.READER))
-            for name, role in self.databases.items()
-        }
+    def preloaded(self) -> tuple[str, ...]:
+        """The libraries that PostgreSQL loads at its start for the packages of PG_EXTENSIONS."""
+        return tuple(PRELOADED[name] for name in self.pg_extensions if name in PRELOADED)
+
+    @property
+    def pool_ceiling(self) -> int:
+        """The connections of one role's transactions at a pooler, when the others leave them."""
+        return self.pgbouncer_pool_size - self.pgbouncer_sessions
+
+    @property
+    def pool_floor(self) -> int:
+        """Those that it has whatever the other databases do."""
+        return max(min(2, self.pool_ceiling), self.pool_ceiling // len(self.catalog.databases))
 
     @property
     def pg_bin(self) -> str:
@@ -273,5 +293,5 @@ FROZEN = ("APP_DATABASE", "POSTGRES_USER", "REPLICATOR_USER", "REWIND_USER", "AP
 # ... and what only `invoke upgrade` changes.
 MAJOR = "PG_MAJOR"
 
-FIELDS = {field.name.upper(): field for field in dataclasses.fields(Settings)}
+FIELDS = {field.name.upper(): field for field in dataclasses.fields(Settings) if field.metadata}
 KINDS: dict[str, str] = {name: field.metadata["kind"] for name, field in FIELDS.items()}

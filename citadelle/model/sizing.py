@@ -114,7 +114,7 @@ def _with(s: Settings, values: Mapping[str, object]) -> Settings:
 def _pools(topology: Topology, processors: int) -> Settings:
     """Applications may rely on their direct connections: none is taken from them."""
     s, poolers = topology.settings, len(topology.pgbouncer)
-    wanted = s.pgbouncer_sessions + max(4 * processors, 10, 2 * len(s.databases))
+    wanted = s.pgbouncer_sessions + max(4 * processors, 10)
     room = (MOST_CONNECTIONS - s.pg_max_connections) // poolers
     pool = min(wanted, MOST_POOL, s.pgbouncer_pool_size + room)
     connections = s.pg_max_connections + poolers * max(pool - s.pgbouncer_pool_size, 0)

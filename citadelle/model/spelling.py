@@ -68,14 +68,12 @@ def chosen(value: str, choices: Collection[str]) -> str:
 
 
 def locale(value: str) -> str:
-    """Return ``C`` or a language tag in its usual case (RFC 5646, 2.1.1): fr-FR for fr_FR.utf8."""
+    """Return ``C``, ``C.UTF-8`` or a language tag in its usual case (RFC 5646, 2.1.1): fr-FR."""
     found = LOCALE.fullmatch(value.lower())
     if found is None:
-        raise ValueError(
-            f"« {value} » refusé : une langue (fr-FR, de_CH.UTF-8…), ou C ; les bases sont en UTF-8"
-        )
+        raise ValueError(f"« {value} » refusé : une langue (fr-FR, de_CH.UTF-8…), C ou C.UTF-8")
     if found[1] in ("c", "posix"):
-        return "C"
+        return "C.UTF-8" if "utf" in value.lower() else "C"
     tag, *extensions = re.split(r"(-\w-)", found[1].replace("_", "-"), maxsplit=1)
     tag = re.sub(r"-[a-z]{4}\b", lambda script: script[0].title(), tag)
     return re.sub(r"-[a-z]{2}\b", lambda region: region[0].upper(), tag) + "".join(extensions)

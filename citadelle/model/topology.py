@@ -83,7 +83,8 @@ class Topology:
         drilled = self.backup if self.settings.backup_drill else ()
         # One a machine, on the same address each time: wherever the primary is, it is beside it.
         beside = {self.machine(name): name for name in reversed(self.pg)}
-        leading = sorted(beside.values()) if self.settings.import_address else ()
+        outward = self.settings.import_address or self.settings.catalog.foreign
+        leading = sorted(beside.values()) if outward else ()
         return (
             *(Container(f"{name}-net", Role.HOLDER, name) for name in pods),
             *(Container(name, Role.ETCD, name) for name in self.etcd),

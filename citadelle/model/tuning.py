@@ -26,7 +26,7 @@ VARIABLES = {
     "archive_timeout": "BACKUP_ARCHIVE_SECONDS",
     "port": "PG_PORT",
     "cluster_name": "CLUSTER_NAME",
-    "synchronous_standby_names": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",
+    "synchron(ous|ized)_standby_(names|slots)": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",
     r"pgaudit\..+": "TRACE_READS et TRACE_WRITES",
 }
 # Names, as patterns, and the promise that another value would break.
@@ -158,18 +158,24 @@ def _for_patroni(name: str, value: str) -> str:
 def shared(s: Settings) -> dict[str, int | str]:
     """Return the settings that go through Patroni's shared configuration, defaults included."""
     chosen = dict(s.pg_settings)
+    if s.catalog.slots:
+        chosen.setdefault("wal_level", "logical")
     words = {name: chosen.get(name, next(iter(known))) for name, known in WORDS.items()}
     return {name: count(s, name) for name in NUMBERS} | words
 
 
 def local(s: Settings) -> dict[str, str]:
-    """Return what PG_SETTINGS has for postgresql.base.conf."""
-    return {name: value for name, value in s.pg_settings if name not in NUMBERS | WORDS}
+    """Return what PG_SETTINGS, and pg_cron's database, have for postgresql.base.conf."""
+    cron = {"cron.database_name": own[0].name} if (own := s.catalog.having("pg_cron")) else {}
+    return cron | {name: value for name, value in s.pg_settings if name not in NUMBERS | WORDS}
 
 
 def count(s: Settings, name: str, default: int = 0) -> int:
     """Return a setting that is a whole number; PostgreSQL will judge one that is not."""
     value = dict(s.pg_settings).get(name, "")
+    if not value and name in ("max_wal_senders", "max_replication_slots") and s.catalog.slots:
+        # By tens, since a change restarts PostgreSQL; a subscriber's first copy takes two more.
+        return NUMBERS[name][0] + (len(s.catalog.slots) + 12) // 10 * 10
     return int(value) if value.isdecimal() else NUMBERS.get(name, (default,))[0]
 
 

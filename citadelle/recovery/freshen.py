@@ -6,19 +6,14 @@ from collections.abc import Callable
 
 from citadelle.databases import collations
 from citadelle.databases.collations import Ask
+from citadelle.databases.extensions import update_sql
 
-# Not where an application may have prepared the schema for whoever comes with more rights: it
-# updates those itself.
+# Those that an application has created, it updates itself.
 EXTENSIONS = """
 SELECT e.oid FROM pg_catalog.pg_extension e
 JOIN pg_catalog.pg_available_extensions a ON a.name = e.extname
-JOIN pg_catalog.pg_namespace n ON n.oid = e.extnamespace
-JOIN pg_catalog.pg_roles r ON r.oid = n.nspowner
+JOIN pg_catalog.pg_roles r ON r.oid = e.extowner
 WHERE r.rolsuper AND e.extversion <> a.default_version;
-"""
-UPDATE = r"""
-SELECT pg_catalog.format('ALTER EXTENSION %I UPDATE', extname)
-FROM pg_catalog.pg_extension WHERE oid = {} \gexec
 """
 
 
@@ -32,7 +27,7 @@ def run(ask: Ask, tell: Callable[[str], None]) -> tuple[list[str], list[str]]:
     others: list[str] = []
     for name in ask(collations.DATABASES, "postgres").splitlines():
         indexes += collations.rebuild(ask, name, tell, upgraded=True)
-        extensions = (UPDATE.format(int(number)) for number in ask(EXTENSIONS, name).split())
+        extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
         # Statistics call the functions of indexes too; those left out come with autovacuum.
         others += collations.refused(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
     return indexes, others

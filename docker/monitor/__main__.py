@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from succession.others import FAILURES, Etcd
 
+from monitor import slots
 from monitor.archive import Archive
 from monitor.health import Health
 from monitor.node import Node
@@ -45,7 +46,7 @@ def main() -> None:
     repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(readers))
     health = Health(Etcd(etcd).call, probe, readers, repair)
     jobs = (probe.turn, readers.turn, health.turn, Archive(probe, Etcd(etcd).call).turn)
-    for turn in (*jobs, lambda: repair.turn(health.keys)):
+    for turn in (*jobs, lambda: repair.turn(health.keys), lambda: slots.turn(node)):
         threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()
     ended.wait()
 

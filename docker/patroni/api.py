@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+import patroni.logical
 import patroni.shutdown  # noqa: F401  # ours, which only the daemon needs
 from patroni.api_patroni import RestApiHandler, RestApiServer
 

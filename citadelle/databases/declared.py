@@ -1,0 +1,197 @@
+"""Databases, roles and slots brought to what is declared, on the primary. Nothing is dropped."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import extensions, slots, state
+from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
+from citadelle.deploy import render
+from citadelle.model.catalog import Database, Extension, Pairs, Profile, refusal
+from citadelle.model.quoting import identifier, literal
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+
+# Their items are quoted one by one (GUC_LIST_QUOTE).
+LISTS = ("search_path", "temp_tablespaces")
+
+
+def look(topology: Topology, leader: str) -> State:
+    """Return what the primary has."""
+    return State.parse(run_sql(topology, leader, state.QUERY))
+
+
+def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
+    """Raise CitadelleError, with each line at fault, for what PostgreSQL would refuse.
+
+    Nothing is changed. With ``new_image``, extensions are not judged: the next image may have them.
+    """
+    s, found = topology.settings, look(topology, leader)
+    problems = [*state.conflicts(s, found)]
+    changed = {one.key for one in state.differences(topology, found)}
+    databases = [one for one in s.catalog.databases if (DATABASE, one.name) in changed]
+    if not new_image and any(one.extensions for one in databases):
+        known = extensions.available(topology, leader)
+        problems += [
+            refusal(e.line, f"pas d'extension {e.name} ici : PG_EXTENSIONS ajoute celles de Debian")
+            for one in databases
+            for e in one.extensions
+            if e.name not in known
+        ]
+    for one in databases:
+        if trial := _trial(one, new=one.name not in found.databases):
+            try:
+                run_sql(topology, leader, f"BEGIN;\n{trial}ROLLBACK;")
+            except CitadelleError as error:
+                problems.append(_refused(one, error))
+    if problems:
+        raise CitadelleError("\n".join(problems))
+
+
+def _trial(one: Database, *, new: bool) -> str:
+    sql = _settings("template1", one.settings, ())
+    if new and one.locale not in ("", "C", "C.UTF-8"):
+        sql += "SET LOCAL icu_validation_level = error;\n"
+        sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
+    return sql
+
+
+def _refused(one: Database, error: CitadelleError) -> str:
+    reason = str(error).partition("ERROR:")[2].partition("CONTEXT:")[0] or str(error)
+    return refusal(one.line, f"PostgreSQL refuse « {one.name} » : {' '.join(reason.split())}")
+
+
+def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda _: None) -> bool:
+    """Write what differs; return whether anything did. What needs a restart first is left.
+
+    Raises:
+        CitadelleError: for the databases that PostgreSQL refused, once the others are done.
+    """
+    s, found = topology.settings, look(topology, leader)
+    if not (differences := {one.key: one for one in state.differences(topology, found)}):
+        return False
+    if problems := [*state.conflicts(s, found)]:
+        raise CitadelleError("\n".join(problems))
+    run = partial(run_sql, topology, leader)
+    databases = [one for one in s.catalog.databases if (DATABASE, one.name) in differences]
+    holders = [one.holder(profile) for one in databases for profile in state.profiles(s, one)]
+    roles = [*(role.name for role in s.catalog.roles), *holders]
+    run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
+    for one in databases:
+        tell(one.name)
+        try:
+            before = differences[DATABASE, one.name].before
+            _database(topology, leader, one, before, new=one.name not in found.databases)
+        except CitadelleError as error:
+            problems.append(_refused(one, error))
+    run("".join(_others(differences.values())))
+    for one in s.catalog.databases if found.logical and not problems else ():
+        for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
+            tell(f"slot {slot.name}")
+            slots.create(topology, leader, one.name, slot)
+            run(_recorded((SLOT, slot.name), differences[SLOT, slot.name].now))
+    if problems:
+        raise CitadelleError("\n".join(problems))
+    return True
+
+
+def creation(s: Settings, one: Database) -> str:
+    """Return SQL that makes a database, empty and closed to all.
+
+    A language sorts by ICU, whose version is noted: `invoke doctor` says when it changes.
+    """
+    encoding = one.encoding or "UTF8"
+    locale = one.locale or s.app_locale
+    if locale == "C" or encoding == "SQL_ASCII" or (locale == "C.UTF-8" and encoding != "UTF8"):
+        order = "LOCALE_PROVIDER libc LOCALE 'C'"
+    elif locale == "C.UTF-8":
+        order = "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'"
+    else:
+        letters = "" if encoding == "UTF8" else " LOCALE 'C'"
+        order = f"LOCALE_PROVIDER icu ICU_LOCALE '{locale}'{letters}"
+    name = identifier(one.name)
+    return (
+        f"CREATE DATABASE {name} TEMPLATE template0 ENCODING '{encoding}' {order};\n"
+        f"REVOKE ALL ON DATABASE {name} FROM PUBLIC;\n"
+    )
+
+
+def _database(topology: Topology, leader: str, one: Database, before: Spec, *, new: bool) -> None:
+    s, key = topology.settings, (DATABASE, one.name)
+    inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
+    if new:
+        sql = creation(s, one) + _recorded(key, {"owner": one.owner})
+        run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
+    former = [name for name, _ in before.get("settings", ())]
+    settings = _settings(one.name, one.settings, former)
+    sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
+    for profile in state.profiles(s, one):
+        sql += rights(one.owner, one.holder(profile), writes=profile is Profile.WRITE)
+    oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
+    if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
+        if not _possible(topology, leader, wanted):
+            return
+        extensions.create(topology, leader, one.name, one.owner, wanted)
+    if one.slots or one.servers:
+        relay = topology.address("import", "pg")
+        inside(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
+    spec = state.spec(topology, one, int(oid.split()[-1]))
+    run_sql(topology, leader, _recorded(key, spec))
+
+
+def _possible(topology: Topology, leader: str, wanted: Iterable[Extension]) -> bool:
+    """Tell whether the primary has the image, and has started with the settings, that they need."""
+    names = {one.name for one in wanted}
+    if not names <= {*extensions.available(topology, leader)}:
+        return False
+    restart = "SELECT name FROM pg_settings WHERE name = 'cron.database_name' AND setting = {};"
+    return all(
+        run_sql(topology, leader, restart.format(literal(one.name))).strip()
+        for one in topology.settings.catalog.having("pg_cron")
+        if "pg_cron" in names
+    )
+
+
+def rights(owner: str, role: str, *, writes: bool) -> str:
+    """Return SQL that lets a role read, or write, all that an owner has and will have."""
+    return render.template("postgresql/droits.sql.j2", owner=owner, role=role, writes=writes)
+
+
+def _settings(database: str, settings: Pairs, former: Iterable[str]) -> str:
+    order = f"ALTER DATABASE {identifier(database)}"
+    sql = "".join(f"{order} RESET {identifier(name)};\n" for name in former)
+    for name, value in settings:
+        items = [item.strip().strip('"') for item in value.split(",")] if name in LISTS else [value]
+        sql += f"{order} SET {identifier(name)} = {', '.join(map(literal, items))};\n"
+    return sql
+
+
+def _others(differences: Iterable[Difference]) -> Iterator[str]:
+    """Yield the SQL of roles, and of what is no longer declared."""
+    for one in differences:
+        if one.key[0] == ROLE and one.now:
+            now, before = defaultdict(str, one.now), defaultdict(str, one.before)
+            yield render.template("postgresql/role.sql.j2", role=one.key[1], now=now, before=before)
+            yield _recorded(one.key, one.now)
+        elif not one.now:
+            yield forgetting(one.key)
+
+
+def _recorded(key: Key, spec: Spec) -> str:
+    row = ", ".join(map(literal, (*key, json.dumps(spec))))
+    return (
+        f"INSERT INTO citadelle.declared VALUES ({row}) "  # noqa: S608  # literals
+        "ON CONFLICT (kind, name) DO UPDATE SET spec = excluded.spec;\n"
+    )
+
+
+def forgetting(key: Key) -> str:
+    """Return SQL after which a database or a slot that is absent has not vanished: it is made."""
+    return (
+        f"DELETE FROM citadelle.declared WHERE (kind, name) = ({', '.join(map(literal, key))});\n"  # noqa: S608  # literals
+    )

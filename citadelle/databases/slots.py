@@ -1,0 +1,97 @@
+"""Logical slots that survive a failover: standbys have their copies (PostgreSQL manual, 47.2.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.model.catalog import Slot
+from citadelle.model.quoting import literal
+from citadelle.model.topology import Topology
+
+# A copy is ready once the slot has passed the transactions that were open when it was made.
+READY_SECONDS = 120
+SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync';"
+USABLE = """
+SELECT slot_name FROM pg_replication_slots
+WHERE failover AND NOT temporary AND invalidation_reason IS NULL
+"""
+# The reload wakes the standby's worker, which sleeps up to 30 s between two copies.
+COPIED = f"SELECT WHERE NOT pg_reload_conf(); {USABLE} AND synced;"
+# Lets a slot advance over an idle cluster.
+SNAPSHOT = "SELECT WHERE pg_log_standby_snapshot() IS NULL;"
+DESCRIBED = """
+SELECT format('Slot %s (base %s) : %s', slot_name, database, CASE
+  WHEN invalidation_reason IS NOT NULL THEN 'perdu (' || invalidation_reason || ')'
+  ELSE CASE WHEN active THEN 'lu' ELSE 'sans consommateur' END || ', '
+    || pg_size_pretty(pg_current_wal_lsn() - confirmed_flush_lsn) || ' de retard' END)
+FROM pg_replication_slots WHERE slot_name = {};
+"""
+
+
+def create(topology: Topology, leader: str, database: str, slot: Slot) -> None:
+    """Make one unless it is there; return once the standby that would succeed has its copy."""
+    inside = partial(run_sql, topology, leader, database=database, seconds=CHECKPOINT_SECONDS)
+    name = literal(slot.name)
+    made = inside(
+        f"SELECT pg_create_logical_replication_slot({name}, {literal(slot.plugin)}, "  # noqa: S608  # literals
+        f"failover => true) WHERE {name} NOT IN (SELECT slot_name FROM pg_replication_slots);"
+    )
+    # Only of a slot that nobody has read yet.
+    advance = f"SELECT pg_replication_slot_advance({name}, pg_current_wal_flush_lsn());"
+
+    def missing() -> str | None:
+        nodes = run_sql(topology, leader, SYNCHRONOUS).split()
+        if late := [node for node in nodes if _lacks(topology, node, [slot.name])]:
+            inside(SNAPSHOT + (advance if made else ""))
+        return f"pas encore sur {', '.join(late)}" if late else None
+
+    advice = "Une transaction longue le retient : relancez après sa fin, son consommateur lancé."
+    wait_until(missing, f"Copie du slot {slot.name}", READY_SECONDS, advice)
+
+
+def await_copies(topology: Topology, leader: str, candidate: str) -> None:
+    """Return once a standby has the primary's slots; CitadelleError if it would lose one."""
+    if not topology.settings.catalog.slots:
+        return
+    names = run_sql(topology, leader, f"{USABLE};").split()
+
+    def missing() -> str | None:
+        if late := _lacks(topology, candidate, names):
+            with suppress(CitadelleError):  # only hastens it
+                run_sql(topology, leader, SNAPSHOT)
+        return f"il lui manque {', '.join(late)}" if late else None
+
+    advice = (
+        "Rien n'a été changé. Un slot n'est copié qu'en avançant : relancez son consommateur, ou "
+        "renoncez-y (« invoke db.slot NOM --drop »)."
+    )
+    wait_until(missing, f"Slots logiques sur {candidate}", READY_SECONDS, advice)
+
+
+def _lacks(topology: Topology, node: str, names: Iterable[str]) -> list[str]:
+    copied = run_sql(topology, node, COPIED).split()
+    return [name for name in names if name not in copied]
+
+
+def drop(topology: Topology, leader: str, name: str) -> None:
+    """Drop one if it is there; CitadelleError while a consumer reads it."""
+    found = f"FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name = {literal(name)}"
+    if run_sql(topology, leader, f"SELECT active {found};").strip() == "t":
+        raise CitadelleError(f"Un consommateur lit le slot {name} : arrêtez-le d'abord.")
+    run_sql(topology, leader, f"SELECT pg_drop_replication_slot(slot_name) {found};")
+
+
+def described(topology: Topology, leader: str, name: str) -> str:
+    """Return, in French, how far one is and who has its copy."""
+    if not (said := run_sql(topology, leader, DESCRIBED.format(literal(name))).strip()):
+        return f"Le slot {name} n'existe plus."
+    copies = []
+    for node in (node for node in topology.pg if node != leader):
+        with suppress(CitadelleError):  # one that is down has none to offer
+            copies += [] if _lacks(topology, node, [name]) else [node]
+    return f"{said} ; copié sur : {', '.join(copies) or 'aucun réplica'}."

@@ -1,0 +1,121 @@
+"""One database added to ``databases.yml`` or taken out; every other line stays as it is."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Mapping
+from dataclasses import replace
+
+import yaml
+from yaml import MappingNode, Node, ScalarNode
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.model import catalog_file, env
+from citadelle.model.catalog import FILE, Catalog, Database
+from citadelle.model.cluster import Cluster, described
+
+HEAD = "# Bases et rôles des applications : databases.example.yml explique chaque clé.\n"
+BY_HAND = f"{FILE} est écrit d'une façon que cette commande ne sait pas modifier : {{}} à la main."
+
+
+def add(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
+    """Declare a database, and return the cluster as it is then; see :func:`added`."""
+    content, found = added(cluster, name, keys)
+    _write(cluster, content)
+    return found
+
+
+def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str, Cluster]:
+    """Return the file's text and the cluster with one more database; nothing is written.
+
+    Raises:
+        CitadelleError: when the file would not be valid any more.
+    """
+    content = catalog_file.text(cluster.home.databases) or HEAD
+    lines, before = content.splitlines(), catalog_file.parse(content)
+    key, section = _child(catalog_file.tree(content), "databases")
+    if key is None or section is None:
+        lines.append("databases:")
+        at, indent = len(lines), 2
+    elif isinstance(section, MappingNode) and section.value:
+        at, indent = _end(section), section.value[0][0].start_mark.column
+    else:
+        at, indent = key.start_mark.line + 1, 2
+        lines[at - 1] = lines[at - 1].replace(" {}", "", 1).replace(" []", "", 1)
+    if getattr(section, "flow_style", False) and section and section.value:
+        raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
+    lines[at:at] = [" " * indent + line for line in _dumped({name: dict(keys)}).splitlines()]
+    after = catalog_file.parse(content := "\n".join(lines) + "\n")
+    if replace(after, databases=after.databases[:-1]) != before:
+        raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
+    return content, _with(cluster, after)
+
+
+def entry(name: str, keys: Mapping[str, object]) -> Database:
+    """Return the database that :func:`add` would declare."""
+    return catalog_file.parse(_dumped({"databases": {name: dict(keys)}})).databases[0]
+
+
+def _dumped(found: object) -> str:
+    return yaml.safe_dump(found, allow_unicode=True, sort_keys=False, width=1000)
+
+
+def remove(cluster: Cluster, name: str) -> Cluster:
+    """Take a database out of the file and of EXTRA_DATABASES; see :func:`removed`."""
+    content, found = removed(cluster, name)
+    if content != catalog_file.text(cluster.home.databases):
+        _write(cluster, content)
+    if name in cluster.settings.extra_databases:
+        env.change(cluster.home, {"EXTRA_DATABASES": ",".join(found.settings.extra_databases)})
+    return found
+
+
+def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
+    """Return the file's text and the cluster without a database; nothing is written.
+
+    Raises:
+        CitadelleError: while a role or a foreign server names it.
+    """
+    content = catalog_file.text(cluster.home.databases)
+    lines, before = content.splitlines(keepends=True), catalog_file.parse(content)
+    key, value = _child(_child(catalog_file.tree(content), "databases")[1], name)
+    if key and value:
+        del lines[key.start_mark.line : max(_end(key), _end(value))]
+    after = replace(before, databases=tuple(d for d in before.databases if d.name != name))
+    if catalog_file.parse("".join(lines)) != after:
+        raise CitadelleError(BY_HAND.format(f"retirez « {name} »"))
+    others = tuple(one for one in cluster.settings.extra_databases if one != name)
+    try:
+        return "".join(lines), _with(cluster.with_settings(extra_databases=others), after)
+    except CitadelleError as error:
+        raise CitadelleError(f"Sans « {name} », corrigez d'abord :\n{error}") from None
+
+
+def _child(node: Node | None, name: str) -> tuple[Node | None, Node | None]:
+    pairs = node.value if isinstance(node, MappingNode) else ()
+    return next((pair for pair in pairs if pair[0].value == name), (None, None))
+
+
+def _end(node: Node) -> int:
+    """Return the index of the line after a node; comments that follow it are not its own."""
+    if isinstance(node, ScalarNode) or getattr(node, "flow_style", False):
+        return int(node.end_mark.line) + bool(node.end_mark.column)
+    last = node.value[-1]
+    return max(map(_end, last)) if isinstance(last, tuple) else _end(last)
+
+
+def _with(cluster: Cluster, declared: Catalog) -> Cluster:
+    settings = replace(cluster.settings, declared=declared)
+    return replace(cluster, topology=described(settings, cluster.topology.places))
+
+
+def _write(cluster: Cluster, content: str) -> None:
+    path = cluster.home.databases
+    like = (path if path.exists() else cluster.home.env_file).stat()
+    try:
+        files.replace(path, content.encode(), stat.S_IMODE(like.st_mode))
+        os.chown(path, like.st_uid, like.st_gid)
+    except OSError as error:
+        raise CitadelleError(f"{path} : écriture impossible ({error.strerror}).") from None

@@ -1,0 +1,60 @@
+# databases.yml : les bases et les rôles des applications (docs/bases.md). Facultatif : « invoke db.add » l'écrit,
+# « invoke plan » montre ce qu'il change, « invoke up » l'applique. Aucun secret ici : « invoke db.password NOM »
+# donne un mot de passe. Retirer une ligne ferme l'accès et n'efface jamais de données. Toute clé est facultative.
+
+databases:
+  # Le nom de la base, tel que l'application l'écrit. Seul, il suffit : « dossiers: {} ».
+  DPI-Prod:
+    # Le rôle qui y crée schémas et tables ; sinon, un rôle du nom de la base.
+    owner: dpi
+    # Jeu de caractères, fixé à la création : UTF8, LATIN9, WIN1252…
+    encoding: UTF8
+    # Ordre de tri, fixé à la création : une langue, C ou C.UTF-8 ; sinon APP_LOCALE (.env).
+    locale: fr-FR
+    # Créées dans « public », avec leurs dépendances ; « nom: schéma » en choisit un autre.
+    extensions: [vector, earthdistance, pg_trgm: recherche]
+    # Réglages de PostgreSQL pour les sessions de cette base.
+    settings:
+      work_mem: 32MB
+      search_path: public, recherche
+    # Par PgBouncer : « transaction », ou « session » si l'application garde un état d'une transaction à l'autre.
+    pool_mode: transaction
+    # Connexions réservées à cette base sur chaque PgBouncer ; sinon, elles suivent la demande.
+    pool_size: 10
+    # Tables dont la trace d'audit garde les lectures, et les écritures (docs/trace.md).
+    trace_reads: [public.patients]
+    trace_writes: [public.patients, public.sejours]
+    # Slots de réplication logique (CDC), qui survivent à un failover. Le premier redémarre PostgreSQL, nœud par nœud.
+    slots:
+      entrepot:
+        # Le compte qui le lit, par le port 5000 ; il lit aussi toute la base.
+        role: cdc
+        # Le format des changements : pgoutput, test_decoding, wal2json (PG_EXTENSIONS)…
+        plugin: pgoutput
+        # Crée une publication de toutes les tables, du nom du slot ; sinon, l'application crée la sienne.
+        all_tables: non
+    # Serveurs de postgres_fdw ; le propriétaire y ajoute son compte (CREATE USER MAPPING).
+    servers:
+      labo:
+        # La base, là-bas.
+        database: resultats
+        # Son adresse IPv4 et son port ; il doit offrir TLS et SCRAM.
+        address: 192.0.2.40
+        port: 5432
+
+roles:
+  # Un groupe commence par « + » : il ne se connecte pas, ses membres ont ses droits et ses réseaux.
+  +medecins:
+    # Un profil par base, tables à venir comprises : owner, read-write ou read-only.
+    databases: {DPI-Prod: read-write}
+    # D'où l'on se connecte ; sinon, de partout.
+    networks: [10.20.0.0/16]
+  marie.dupont:
+    # Les groupes dont ce rôle est membre.
+    groups: [medecins]
+    # Connexions simultanées, au plus.
+    connection_limit: 5
+    # Dernier jour où le mot de passe est accepté, à l'heure de TIME_ZONE.
+    expires: 2027-06-30
+    # Laisse entrer dans template1, où des logiciels lisent la liste des bases.
+    list_databases: non

@@ -1,0 +1,138 @@
+"""Shares a pooler's connections between its databases, by need.
+
+PgBouncer bounds each pool, never their sum. This sets the one size of all pools, default_pool_size,
+to the largest that keeps the sum within what they share (max-min fairness). A RELOAD puts back the
+size that is safe for all at once.
+"""
+
+from __future__ import annotations
+
+import configparser
+import json
+import socket
+import struct
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+CONFIGURATION = Path("/etc/citadelle/pools.ini")
+PERIOD_SECONDS = 0.2
+# A pooler that was told to end once its clients have left also waits for this console.
+SESSION_SECONDS, GAP_SECONDS = 60, 0.5
+# server_idle_timeout: as in pgbouncer.ini, and while clients wait for what idle pools hold.
+IDLE_SECONDS, SHORT_SECONDS = 600, 1
+RECONNECT_SECONDS = 5
+HELD = ("sv_active", "sv_idle", "sv_used", "sv_tested", "sv_login")
+
+
+@dataclass(frozen=True)
+class Pool:
+    """One role in one database: its connections to PostgreSQL, and its clients without one."""
+
+    database: str
+    held: int
+    waiting: int
+
+
+def level(pools: Sequence[Pool], floor: int, ceiling: int, shared: int) -> int:
+    """Return the largest size at which all fit; each pool's first connection is its own."""
+    for size in range(ceiling, floor, -1):
+        if sum(max(min(one.held + one.waiting, size) - 1, 0) for one in pools) < shared:
+            return size
+    return floor
+
+
+def orders(sides: Sequence[Sequence[Pool]], floor: int, ceiling: int, shared: int) -> list[str]:
+    """Return what the console is told; the pools of the primary and of the replicas are apart."""
+    pools = [one for side in sides for one in side]
+    fair = min(level(side, floor, ceiling, shared) for side in sides)
+    # No more than anybody asks for: all may wake before the next look.
+    size = max(floor, min(fair, max((one.held + one.waiting for one in pools), default=0)))
+    short = fair < ceiling and any(one.waiting and one.held >= fair for one in pools)
+    # A pool whose clients never let a connection rest only shrinks by closing them all.
+    over = {one.database for one in pools if one.waiting and one.held > fair + max(2, fair // 4)}
+    return [
+        f"SET default_pool_size = {size}",
+        f"SET server_idle_timeout = {SHORT_SECONDS if short else IDLE_SECONDS}",
+        *('RECONNECT "{}"'.format(name.replace('"', '""')) for name in sorted(over)),
+    ]
+
+
+class Console:
+    """The console on the container's socket, which takes no password from this account."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._stream = connection.makefile("rwb")
+        self._send(b"", struct.pack("!I", 3 << 16) + b"user\0pgbouncer\0database\0pgbouncer\0\0")
+        list(self._answer())
+
+    def ask(self, order: str) -> list[dict[str, str]]:
+        """Return the rows of an order (PostgreSQL manual, 53.7); none if it is refused."""
+        self._send(b"Q", order.encode() + b"\0")
+        names, rows = [], []
+        for kind, body in self._answer():
+            rest = body[2:]
+            if kind == b"T":
+                while rest:
+                    name, _, rest = rest.partition(b"\0")
+                    names.append(name.decode())
+                    rest = rest[18:]
+            elif kind == b"D":
+                values = []
+                while rest:
+                    end = 4 + max(int.from_bytes(rest[:4], signed=True), 0)
+                    values.append(rest[4:end].decode(errors="replace"))
+                    rest = rest[end:]
+                rows.append(dict(zip(names, values, strict=True)))
+        return rows
+
+    def _send(self, kind: bytes, body: bytes) -> None:
+        self._stream.write(kind + struct.pack("!I", len(body) + 4) + body)
+        self._stream.flush()
+
+    def _answer(self) -> Iterator[tuple[bytes, bytes]]:
+        while (head := self._stream.read(5))[4:]:
+            body = self._stream.read(int.from_bytes(head[1:]) - 4)
+            if head[:1] == b"Z":
+                return
+            yield head[:1], body
+        raise ConnectionResetError
+
+
+def _share(section: configparser.SectionProxy, written: float) -> None:
+    """Look and order, until the file changes or the session has lasted."""
+    sizes = [int(section[key]) for key in ("floor", "ceiling", "shared")]
+    sides = [set(json.loads(section[key])) for key in ("primary", "replicas")]
+    reconnected: dict[str, float] = {}
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(f"/run/pgbouncer/.s.PGSQL.{section['port']}")
+        console, end = Console(connection), time.monotonic() + SESSION_SECONDS
+        while (now := time.monotonic()) < end and CONFIGURATION.stat().st_ctime == written:
+            pools = [
+                Pool(row["database"], sum(int(row[key]) for key in HELD), int(row["cl_waiting"]))
+                for row in console.ask("SHOW POOLS")
+            ]
+            for order in orders([[p for p in pools if p.database in s] for s in sides], *sizes):
+                if order.startswith("RECONNECT"):
+                    if now < reconnected.get(order, 0) + RECONNECT_SECONDS:
+                        continue
+                    reconnected[order] = now
+                console.ask(order)
+            time.sleep(PERIOD_SECONDS)
+
+
+def main() -> None:
+    """Share, as long as there is something to share."""
+    while True:
+        with suppress(OSError):  # PgBouncer starts, or files are being delivered
+            written, file = CONFIGURATION.stat().st_ctime, configparser.RawConfigParser()
+            file.read_string(CONFIGURATION.read_text(encoding="utf-8"))
+            if file["pools"]["floor"] != file["pools"]["ceiling"]:
+                _share(file["pools"], written)
+        time.sleep(GAP_SECONDS)
+
+
+if __name__ == "__main__":
+    main()

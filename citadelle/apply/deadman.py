@@ -18,7 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, Database
-from citadelle.model.quoting import identifier
+from citadelle.model.quoting import console_word
 from citadelle.model.topology import Topology
 
 # From the arming, which comes before the first PAUSE: a pause is always shorter. Not more than
@@ -134,7 +134,7 @@ def timer_arguments(
 ) -> list[str]:
     """Return what the timer of one pooler is given; no secret among it."""
     port = str(switch.topology.settings.pgbouncer_port)
-    mine = [identifier(d.name) for d in databases if d.pooler == pooler]
+    mine = [console_word(d.name) for d in databases if d.pooler == pooler]
     return [TOKEN, switch.token, str(seconds), DIRECTORY, port, *mine]
 
 

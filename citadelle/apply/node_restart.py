@@ -31,7 +31,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Order
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import identifier
+from citadelle.model.quoting import console_word
 
 # How long clients may take to leave a pooler by themselves, in seconds (`--drain`).
 DRAIN_SECONDS = 30
@@ -254,7 +254,7 @@ def _pooler(roll: Roll, action: Action) -> None:
             waiting = [
                 Order(
                     d,
-                    f"PAUSE {identifier(d.name)}",
+                    f"PAUSE {console_word(d.name)}",
                     stack.enter_context(pgbouncer.opened(roll.cluster, node)),
                 )
                 for d in pgbouncer.databases(topology, node, console)

@@ -22,7 +22,7 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import pgbouncer
 from citadelle.clients.pgbouncer import Connection, Database, Order
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import identifier
+from citadelle.model.quoting import console_word
 from citadelle.model.topology import Topology
 
 # How long PAUSE may wait for the transactions in progress, in seconds; every client waits too.
@@ -178,7 +178,7 @@ class _Holder:
             for database in databases:
                 self.keep_alive()
                 connection = stack.enter_context(pgbouncer.opened(self.cluster, database.pooler))
-                orders.append(Order(database, f"PAUSE {identifier(database.name)}", connection))
+                orders.append(Order(database, f"PAUSE {console_word(database.name)}", connection))
             yield orders
 
     def _give(self, orders: Sequence[Order], seconds: float) -> list[Order]:

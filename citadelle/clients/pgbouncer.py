@@ -23,7 +23,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, ssh
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import identifier
+from citadelle.model.quoting import console_word
 from citadelle.model.topology import Topology
 
 # PgBouncer's pseudo-database, and what it says of a RESUME without PAUSE (src/admin.c).
@@ -194,7 +194,7 @@ def close_sessions(connection: Connection) -> None:
     """Close the clients that keep their connection: to PgBouncer they are never idle."""
     for row in _rows(connection, "SHOW DATABASES"):
         if row["pool_mode"] == SESSION:
-            _told(connection, f"KILL {identifier(row['name'])}")
+            _told(connection, f"KILL {console_word(row['name'])}")
 
 
 def close_port(connection: Connection) -> None:
@@ -217,7 +217,7 @@ def _told(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any]]:
 def resume(connection: Connection, database: str) -> bool:
     """Let a database's clients go on; return whether it was still paused."""
     try:
-        connection.execute(f"RESUME {identifier(database)}".encode())
+        connection.execute(f"RESUME {console_word(database)}".encode())
     except psycopg.DatabaseError as error:
         if NOT_PAUSED in str(error):
             return False

@@ -26,7 +26,6 @@ from citadelle.model.variables import WORKLOAD_DATABASES
     name="add",
     positional=["name"],
     iterable=["extension"],
-    auto_shortflags=False,
     help={
         "name": "Son nom.",
         "owner": "Son rôle ; sinon, un rôle de son nom.",

@@ -62,6 +62,10 @@ def _all(topology: Topology) -> Iterator[Entrance]:
             if sources or flow.source == "client":
                 port = _port(topology, flow, target)
                 yield Entrance(machine, port, target, sources, flow.encryption)
+    nodes = tuple(map(topology.machine, topology.pg))
+    for address, port in topology.settings.catalog.foreign.values():
+        server = Machine("collecteur", address=address)
+        yield Entrance(server, port, "serveur de postgres_fdw", nodes, "TLS de bout en bout")
 
 
 def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:

@@ -15,8 +15,8 @@ KEYWORDS = frozenset(
     {"all", "none", "public", "replication", "sameuser", "samerole", "samegroup"}
     | {"current_role", "current_user", "session_user"}
 )
-# Roles that an operator made, whose names need no quotes here.
-NAME = re.compile(r"[a-z][a-z0-9_-]{0,62}")
+# Names that need no quotes here; with a plus, the members of a group.
+NAME = re.compile(r"\+?\w[\w.@$-]{0,62}")
 METHODS = ("scram-sha-256", "cert", "reject")
 OPTIONS = ("clientcert=verify-ca", "clientcert=verify-full")
 

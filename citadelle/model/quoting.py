@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 
 # PostgreSQL's NAMEDATALEN - 1, and PgBouncer's MAX_DBNAME - 1.
 NAME_BYTES = 63
@@ -11,8 +12,13 @@ ENTRIES = ("", "_ro", "_session")
 
 
 def identifier(name: str) -> str:
-    """Return a name for SQL, pg_hba.conf, and PgBouncer's console and hba file."""
+    """Return a name for SQL, pg_hba.conf and PgBouncer's hba file."""
     return '"' + name.replace('"', '""') + '"'
+
+
+def console_word(name: str) -> str:
+    """Return a database's name for an order of PgBouncer's console."""
+    return name if re.fullmatch(r"[a-z0-9_]+", name) else identifier(name)
 
 
 def literal(text: str) -> str:

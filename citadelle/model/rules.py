@@ -86,7 +86,7 @@ def _hba_lines_name_no_internal_role(s: Settings) -> Iterator[str]:
     }
     for line in s.pg_hba_extra:
         for role in line.split(" ")[2].split(","):
-            if role in internal:
+            if role.removeprefix("+") in internal:
                 yield f"PG_HBA_EXTRA : « {line} » vise {internal[role]}, rôle interne au cluster"
 
 

@@ -13,6 +13,7 @@ import pytest
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
 from citadelle.databases import extensions
+from citadelle.model.catalog import Extension
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.prove.audit.controls import CONTROLS
@@ -75,15 +76,16 @@ def test_application_creates_its_extensions(cluster: Cluster, name: str) -> None
 def test_application_uses_a_superuser_s_extension(cluster: Cluster, leader: str) -> None:
     """Created by `invoke db.extension`; the audit has nothing against it."""
     database = cluster.settings.app_database
-    extensions.create(cluster.topology, leader, "vector", database)
+    owner = cluster.settings.app_user
+    extensions.create(cluster.topology, leader, database, owner, [Extension("vector")])
     try:
         with connect.connection(cluster, "rw") as session:
-            near = "SELECT '[1,2]'::ext_vector.vector OPERATOR(ext_vector.<->) '[4,6]'"
+            near = "SELECT '[1,2]'::vector <-> '[4,6]'"
             assert session.execute(near.encode()).fetchone() == (5.0,)
         (control,) = [control for control in CONTROLS if control.identifier == "PG-39"]
         assert control.check(cluster).ok
     finally:
-        drop = "DROP EXTENSION IF EXISTS vector; DROP SCHEMA IF EXISTS ext_vector;"
+        drop = "DROP EXTENSION IF EXISTS vector;"
         postgres.run_sql(cluster.topology, leader, drop, database=database)
 
 

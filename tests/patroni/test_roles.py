@@ -42,7 +42,7 @@ def test_login_roles_are_those_of_env(topology: Topology, leader: str) -> None:
     """
     kinds = (*accounts.PATRONI_ROLES, *accounts.OWN_ROLES)
     known = {BACKUP_ROLE, *(_user(topology, kind) for kind in kinds)}
-    possible = set(",".join(topology.settings.accounts.values()).split(","))
+    possible = {name for access in topology.settings.catalog.accesses() for name in access.accounts}
     found = set(postgres.rows(topology, leader, "SELECT rolname FROM pg_roles WHERE rolcanlogin;"))
     assert (known - found, found - known - possible) == (set(), set())
 

@@ -7,12 +7,13 @@ variable of the first, and one value of the second.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from citadelle.base.workspace import Home
+from citadelle.model import catalog_file, env_file, places, settings
 from citadelle.model import env as env_
-from citadelle.model import env_file, places, settings
 from citadelle.model.cluster import Cluster, described
 from citadelle.model.topology import Topology
 
@@ -148,7 +149,7 @@ _TOPOLOGIES: dict[str, Topology] = {}
 
 
 def topology(**overrides: object) -> Topology:
-    """Return what these variables (in capitals) and these places describe."""
+    """Return what these variables (in capitals), places and ``databases`` describe."""
     key = repr(overrides)
     if key not in _TOPOLOGIES:
         _TOPOLOGIES[key] = _parsed(overrides)
@@ -158,7 +159,9 @@ def topology(**overrides: object) -> Topology:
 def _parsed(overrides: dict[str, object]) -> Topology:
     variables = {name: str(value) for name, value in overrides.items() if name.isupper()}
     changes = {name: value for name, value in overrides.items() if not name.isupper()}
-    return described(env_file.parse(env(**variables)), places.parse(machines(**changes)))
+    declared = catalog_file.parse(str(changes.pop("databases", "")))
+    found = replace(env_file.parse(env(**variables)), declared=declared)
+    return described(found, places.parse(machines(**changes)))
 
 
 def cluster(home: Home = NOWHERE, **overrides: object) -> Cluster:

@@ -6,6 +6,7 @@ is asked apart, by every control.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -16,10 +17,9 @@ from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.reads import everywhere, judged, once, sql, sql_command
 
 QUERY = """
-SELECT concat_ws('|', line_number, coalesce(error, ''), coalesce(type, ''),
-    coalesce(array_to_string(database, ','), ''), coalesce(array_to_string(user_name, ','), ''),
-    coalesce(address, ''), coalesce(netmask, ''), coalesce(auth_method, ''),
-    coalesce(array_to_string(options, ','), ''))
+SELECT json_build_array(line_number::text, coalesce(error, ''), coalesce(type, ''),
+    coalesce(database, '{}'), coalesce(user_name, '{}'), coalesce(address, ''),
+    coalesce(netmask, ''), coalesce(auth_method, ''), coalesce(options, '{}'))
 FROM pg_hba_file_rules ORDER BY line_number;
 """
 SHOWN_QUERY = "SELECT * FROM pg_hba_file_rules ORDER BY line_number"
@@ -71,9 +71,7 @@ def rules(cluster: Cluster, node: str) -> tuple[Rule, ...]:
 
 
 def _rule(row: str) -> Rule:
-    number, error, kind, databases, users, address, mask, method, options = row.split("|")
-    lists = (tuple(databases.split(",")), tuple(users.split(",")))
-    return Rule(number, error, kind, *lists, address, mask, method, tuple(options.split(",")))
+    return Rule(*(tuple(one) if isinstance(one, list) else one for one in json.loads(row)))  # type: ignore[arg-type]  # as selected
 
 
 def admitted(found: tuple[Rule, ...], user: str, database: str) -> Iterator[Rule]:

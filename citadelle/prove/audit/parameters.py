@@ -98,6 +98,12 @@ def _set(wanted: Mapping[str, str]) -> Check:
     return check
 
 
+def _commands(cluster: Cluster) -> Finding:
+    """PG_EXTENSIONS may name packages that are loaded at the start."""
+    libraries = ",".join((COMMANDS["shared_preload_libraries"], *cluster.settings.preloaded))
+    return _set(COMMANDS | {"shared_preload_libraries": libraries})(cluster)
+
+
 def _quiet(cluster: Cluster) -> Finding:
     """Statements reach the log only where PG_SETTINGS says so, and the report then does too."""
     chosen = dict(cluster.settings.pg_settings)
@@ -235,7 +241,7 @@ CONTROLS = (
     Control("PG-13", "Mots de passe en SCRAM", ("Manuel PostgreSQL 17, 20.5",), _scram),
     Control("PG-14", "Écoute bornée au pod, socket privée", (CIS + "5.2",), _listening),
     Control("PG-15", "Configuration non modifiable par SQL", (), _pinned),
-    Control("PG-16", "Aucune commande ni bibliothèque imposée", (), _set(COMMANDS)),
+    Control("PG-16", "Aucune commande ni bibliothèque imposée", (), _commands),
     Control(
         "PG-17",
         "Connexions et déconnexions tracées",

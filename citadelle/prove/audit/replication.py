@@ -14,9 +14,11 @@ WHERE sync_state IN ('sync', 'quorum') AND state = 'streaming';
 """
 # What a replica says to the primary; the password is not in it, but in a file in memory.
 RECEIVER = "SELECT conninfo FROM pg_stat_wal_receiver;"
+# Not the consumers of logical slots: they are clients of a database.
 SENDERS = """
 SELECT concat_ws('|', r.application_name, s.ssl, coalesce(s.version, ''), coalesce(s.client_dn, ''))
-FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid);
+FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid)
+JOIN pg_stat_activity a USING (pid) WHERE a.datname IS NULL;
 """
 CIS = "CIS PostgreSQL 17 v1.1.0, 7.5"
 

@@ -14,7 +14,7 @@ Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 LOOKUP = "citadelle.pgbouncer_lookup search_path=pg_catalog, pg_temp"
 STATISTICS = "extension pg_stat_statements"
-# Only where .env names tables for the audit trail (config/postgresql/schema.sql.j2).
+# Only where tables are named for the audit trail (config/postgresql/base.sql.j2).
 KEEPER = "citadelle_keep_audited search_path=pg_catalog, pg_temp"
 
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1;"
@@ -67,13 +67,16 @@ UNION ALL SELECT 'extension ' || e.extname FROM pg_extension e
     WHERE (current_database() = 'postgres' OR e.extname = 'dblink')
     AND NOT EXISTS (SELECT FROM pg_available_extension_versions v
         WHERE v.name = e.extname AND v.trusted)
-UNION ALL SELECT 'serveur étranger ' || srvname FROM pg_foreign_server
+UNION ALL SELECT 'serveur étranger ' || srvname || coalesce(' ' || (SELECT option_value
+        FROM pg_options_to_table(srvoptions) WHERE option_name = 'host'), '') FROM pg_foreign_server
 UNION ALL SELECT 'souscription ' || s.subname
     FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner
     WHERE s.subname <> 'citadelle_import' OR NOT r.rolsuper
 UNION ALL SELECT 'déclencheur d''événement ' || e.evtname || ', fonction de ' || r.rolname
     FROM pg_event_trigger e JOIN pg_proc p ON p.oid = evtfoid JOIN pg_roles r ON r.oid = proowner
-    WHERE e.evtname NOT IN ('citadelle_audit', 'citadelle_patroni') OR NOT r.rolsuper;
+    WHERE NOT r.rolsuper OR (e.evtname NOT IN ('citadelle_audit', 'citadelle_patroni')
+        AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_event_trigger'::regclass
+            AND d.objid = e.oid AND d.deptype = 'e'));
 """
 # Nobody calls a trigger's function, whatever his rights.
 DEFINERS = """
@@ -82,10 +85,12 @@ SELECT p.oid::regproc || ' ' || coalesce(array_to_string(p.proconfig, ' '), 'san
         AND p.prorettype <> 'event_trigger'::regtype THEN ' (PUBLIC)' ELSE '' END
 FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner WHERE p.prosecdef AND r.rolsuper;
 """
-# Of whole databases, and of the cluster's own roles: nobody else enters `postgres`.
+# Of whole databases, by name, and of the cluster's own roles: nobody else enters `postgres`.
 OVERRIDES = """
 SELECT coalesce(r.rolname, 'tous') || coalesce(' (' || d.datname || ')', '') || ' : '
-    || array_to_string(s.setconfig, ', ')
+    || CASE WHEN r.oid IS NULL THEN (SELECT string_agg(name, ', ' ORDER BY name COLLATE "C")
+        FROM unnest(s.setconfig) AS one, lower(split_part(one, '=', 1)) AS name)
+    ELSE array_to_string(s.setconfig, ', ') END
 FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
     LEFT JOIN pg_database d ON d.oid = s.setdatabase
 WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT');
@@ -96,6 +101,8 @@ SELECT 'schéma ' || n.nspname FROM pg_namespace n JOIN pg_roles r ON r.oid = n.
     WHERE r.rolsuper AND n.oid >= 16384 AND current_database() <> 'postgres'
     AND n.nspname !~ '^pg_'  -- of a session's temporary tables
     AND NOT EXISTS (SELECT FROM pg_extension e WHERE e.extnamespace = n.oid)
+    AND NOT EXISTS (SELECT FROM pg_depend d
+        WHERE d.classid = 'pg_namespace'::regclass AND d.objid = n.oid AND d.deptype = 'e')
 UNION ALL SELECT 'table ou vue ' || c.oid::regclass
     FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner
     WHERE r.rolsuper AND c.oid >= 16384 AND current_database() <> 'postgres'
@@ -152,8 +159,23 @@ def _command(cluster: Cluster, node: str, query: str, database: str = "postgres"
 
 def _definers(cluster: Cluster) -> list[tuple[str, str]]:
     """Return Citadelle's own functions; one of them only where tables are audited."""
-    kept = [(cluster.settings.app_database, KEEPER)] if cluster.settings.audited else []
+    kept = [(one.name, KEEPER) for one in cluster.settings.catalog.databases if one.audited]
     return [("postgres", LOOKUP), *kept]
+
+
+def _links(cluster: Cluster) -> list[tuple[str, str]]:
+    """Return the statistics, and the foreign servers of databases.yml."""
+    servers = [
+        (one.name, f"serveur étranger {server.name} {server.address}")
+        for one in cluster.settings.catalog.databases
+        for server in one.servers
+    ]
+    return [("postgres", STATISTICS), *servers]
+
+
+def _replicating(cluster: Cluster) -> list[str]:
+    roles = (cluster.settings.replicator_user, *(s.role for s in cluster.settings.catalog.slots))
+    return [f"{role} : REPLICATION" for role in roles]
 
 
 def _overrides(s: Settings) -> list[str]:
@@ -168,6 +190,11 @@ def _overrides(s: Settings) -> list[str]:
         *(f"{user} : {empty}" for user in plain),
         f"{BACKUP_ROLE} : {empty}, {patient}",
         *(f"{user} (postgres) : search_path=public" for user in readers),
+        *(
+            f"tous ({one.name}) : {', '.join(sorted(dict(one.settings)))}"
+            for one in s.catalog.databases
+            if one.settings
+        ),
     ]
 
 
@@ -188,9 +215,9 @@ CONTROLS = (
         (CIS + "4.3", CIS + "7.1"),
         _only(
             POWERS,
-            lambda c: [f"{c.topology.settings.replicator_user} : REPLICATION"],
-            "REPLICATION pour le seul rôle de réplication ; ni CREATEROLE, ni CREATEDB, "
-            "ni BYPASSRLS",
+            _replicating,
+            "REPLICATION pour le rôle de réplication et qui lit un slot déclaré ; ni CREATEROLE, "
+            "ni CREATEDB, ni BYPASSRLS",
         ),
     ),
     Control(
@@ -236,8 +263,8 @@ CONTROLS = (
         (),
         _nowhere(
             FOREIGN,
-            "ni langage, fonction C, serveur étranger, souscription ou dblink",
-            lambda _: [("postgres", STATISTICS)],
+            "ni langage, fonction C, serveur étranger non déclaré, souscription ou dblink",
+            _links,
         ),
     ),
     Control(
@@ -257,7 +284,7 @@ CONTROLS = (
             lambda c: _overrides(c.settings),
             "search_path vide hors de la base postgres, pgaudit.log = all pour qui peut tout lire, "
             "ni délai ni requête lente au journal pour l'exploitation, "
-            "aucun autre réglage de rôle ou de base",
+            "aucun autre réglage de rôle, ni de base hors databases.yml",
         ),
     ),
     Control(

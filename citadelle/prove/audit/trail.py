@@ -1,4 +1,4 @@
-"""The audit trail: on for every role, kept on the tables that .env names; superusers: PG-38."""
+"""The audit trail: on for every role, kept on the tables that are named; superusers: PG-38."""
 
 from __future__ import annotations
 
@@ -6,15 +6,18 @@ from collections.abc import Iterator
 
 from citadelle.deploy import context
 from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import literal
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.reads import everywhere, judged, leader, sql, sql_command
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 # What the file says: the superuser who asks has a value of his own.
 CLASSES = "SELECT setting FROM pg_file_settings WHERE name = 'pgaudit.log' AND applied;"
-AUDITED = (
-    "SELECT relnamespace::regnamespace || '.' || relname || ' ' || privilege_type "
-    "FROM pg_class, aclexplode(relacl) WHERE grantee = 'citadelle_audit'::regrole;"
+# Those of the wanted rights that pgAudit's role lacks.
+UNAUDITED = (
+    "SELECT name || ' ' || wanted FROM (VALUES {}) AS asked (name, wanted) WHERE NOT EXISTS "
+    "(SELECT FROM pg_class, aclexplode(relacl) WHERE oid = to_regclass(name) "
+    "AND privilege_type = wanted AND grantee = 'citadelle_audit'::regrole);"
 )
 KEPT = (
     "SELECT evtname FROM pg_event_trigger WHERE evtname = 'citadelle_audit' AND evtenabled = 'O';"
@@ -34,14 +37,18 @@ def _classes(cluster: Cluster) -> Finding:
 
 
 def _tables(cluster: Cluster) -> Finding:
-    s, node = cluster.settings, leader(cluster)
-    wanted = {f"{table} {right}" for table, rights in s.audited for right in rights.split(", ")}
-    found = sql(cluster, node, AUDITED, s.app_database)
-    faults = [f"{missing} : pas tracé (la table existe-t-elle ?)" for missing in wanted - {*found}]
-    if wanted and not sql(cluster, node, KEPT, s.app_database):
-        faults.append("le propriétaire d'une table peut arrêter sa trace")
-    good = f"{len(wanted)} droits tracés" if wanted else "aucune table nommée dans .env"
-    return judged(sorted(faults), good, sql_command(cluster, node, AUDITED, s.app_database))
+    node, faults, count = leader(cluster), [], 0
+    command = sql_command(cluster, node, KEPT, cluster.settings.app_database)
+    for one in (one for one in cluster.settings.catalog.databases if one.audited):
+        wanted = [(table, right) for table, rights in one.audited for right in rights.split(", ")]
+        query = UNAUDITED.format(", ".join(f"({literal(t)}, '{right}')" for t, right in wanted))
+        missing = sql(cluster, node, query, one.name)
+        faults += [f"{one.name} : {row} : pas tracé (la table existe-t-elle ?)" for row in missing]
+        if not sql(cluster, node, KEPT, one.name):
+            faults.append(f"{one.name} : le propriétaire d'une table peut arrêter sa trace")
+        count, command = count + len(wanted), sql_command(cluster, node, query, one.name)
+    good = f"{count} droits tracés" if count else "aucune table nommée"
+    return judged(sorted(faults), good, command)
 
 
 CONTROLS = (

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from citadelle.deploy import reloadable, render
@@ -15,23 +13,6 @@ from tests.unit.env_files import refusal
 
 MORE = {"EXTRA_DATABASES": "dossiers, archives"}
 POOLER = next(c for c in CONTAINERS if c.role is Role.PGBOUNCER)
-
-
-def served(**changes: str) -> dict[str, int]:
-    """Return the most connections of each database of a pooler."""
-    text = render.files(factory.topology(**changes), POOLER, "")["databases.ini"]
-    return {
-        name: int(n) for name, n in re.findall(r"^(\w+) = .*max_db_connections=(\d+)", text, re.M)
-    }
-
-
-@pytest.mark.parametrize("suffix", ["", "_ro", "_session"])
-def test_connections_are_shared(suffix: str) -> None:
-    """Together they never open more than the first one alone did."""
-    alone, together = served(), served(**MORE)
-    names = [f"{name}{suffix}" for name in ("app", "dossiers", "archives")]
-
-    assert 0 < sum(together[name] for name in names) <= alone[f"app{suffix}"]
 
 
 @pytest.mark.parametrize("container", CONTAINERS, ids=lambda c: c.name)
@@ -54,8 +35,3 @@ def test_second_account_is_nobody_else_s() -> None:
     """Who gives `dossiers` one would take the other application's role."""
     assert "autre compte" in refusal(EXTRA_DATABASES="dossiers,dossiers_bis")
     assert "autre compte" in refusal(APP_USER="app", MONITORING_USER="app_lecture")
-
-
-def test_too_many_are_refused() -> None:
-    """Each needs at least a connection of its own."""
-    assert "6 bases se partagent" in refusal(EXTRA_DATABASES="a,b,c,d,e")

@@ -5,6 +5,8 @@ After a change of a template: ``pytest tests/unit/deploy/test_render.py --write-
 
 from __future__ import annotations
 
+import re
+
 import pytest
 import yaml
 from jinja2 import UndefinedError
@@ -68,6 +70,8 @@ def test_file_starts_with_what_it_is(name: str, file: str) -> None:
 def test_comments_are_kept(name: str, file: str) -> None:
     """As many comment lines as the template, or more where it repeats a block."""
     template = (ROOT / "config" / render.TEMPLATES[READERS[name].role][file]).read_text()
+    # Not those that only an extension or a logical slot brings.
+    template = re.sub(r"(?s){% if [^%]*(preloaded|logical)[^%]*%}.*?{% endif %}", "", template)
     comments = [line.lstrip().startswith(COMMENT) for line in template.splitlines()]
     kept = [line.lstrip().startswith(COMMENT) for line in rendered(name, file).splitlines()]
 

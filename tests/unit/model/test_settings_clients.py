@@ -56,7 +56,7 @@ def test_address_gets_its_length() -> None:
         ("hostssl app rapports 0.0.0.0/0 scram-sha-256", "boucle locale"),
         ("hostssl replication rapports 192.0.2.0/24 scram-sha-256", "« replication » refusé"),
         ("hostssl all all 192.0.2.0/24 scram-sha-256", "« all » refusé"),
-        ("hostssl app +admins 192.0.2.0/24 scram-sha-256", "« +admins » refusé"),
+        ("hostssl app @admins 192.0.2.0/24 scram-sha-256", "« @admins » refusé"),
         ("hostssl app @liste 192.0.2.0/24 scram-sha-256", "« @liste » refusé"),
         ("hostssl app rapports 192.0.2.0/24 scram-sha-256 map=tous", "option refusée"),
         ("hostssl app rapports 192.0.2.0/24 cert clientcert=verify-ca", "clientcert=verify-full"),

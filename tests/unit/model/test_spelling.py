@@ -32,7 +32,8 @@ SPELLINGS = {
     ("HAPROXY_IDLE_MINUTES", "90"): ("1,5 h", "90min"),
     ("CERT_DAYS", "84"): ("84 jours", "84d", "12 semaines"),
     ("APP_LOCALE", "fr-FR"): ("fr_FR.UTF-8", "fr_FR.utf8", "fr_FR", "FR-fr", "fr_FR@euro"),
-    ("APP_LOCALE", "C"): ("c", "C.UTF-8", "POSIX"),
+    ("APP_LOCALE", "C"): ("c", "POSIX"),
+    ("APP_LOCALE", "C.UTF-8"): ("c.utf8",),
     ("BACKUP_SCHEDULE", "complète le dimanche à 2 h, incrémentale chaque jour à 14 h 30"): (
         "complete le dimanche a 2h, incrementale chaque jour a 14h30",
         "Complète tous les dimanches à 2 heures ; incrémentielle tous les jours à 14:30",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from citadelle.model.cluster import Cluster
@@ -33,6 +35,11 @@ GOOD = [
 EVERYBODY = "hostssl|all|all|10.0.0.0|255.0.0.0|scram-sha-256|"
 
 
+def _row(line):
+    columns = enumerate(line.split("|"))
+    return json.dumps([one.split(",") if at in (3, 4, 8) else one for at, one in columns])
+
+
 def faults(
     monkeypatch: pytest.MonkeyPatch, lines: list[str], error: str = "", unread: str = ""
 ) -> set[str]:
@@ -40,7 +47,7 @@ def faults(
 
     ``unread`` is the node that did not read its file again.
     """
-    rows = [f"{n}|{'' if n > 1 else error}|{line}" for n, line in enumerate(lines, 1)]
+    rows = [_row(f"{n}|{'' if n > 1 else error}|{line}") for n, line in enumerate(lines, 1)]
 
     def sql(_cluster: Cluster, node: str, query: str) -> tuple[str, ...]:
         if query == hba.UNREAD:

@@ -10,14 +10,13 @@ from tests.laboratory import PG
 from tests.unit import factory
 
 PATIENTS = "public.patients"
-RIGHTS = tuple(f"{PATIENTS} {right}" for right in ("SELECT", "INSERT", "UPDATE", "DELETE"))
 NAMED = {"TRACE_READS": PATIENTS, "TRACE_WRITES": PATIENTS}
 
 
 def failing(
     monkeypatch: pytest.MonkeyPatch,
     classes: str = "ddl,role,function",
-    rights: tuple[str, ...] = RIGHTS,
+    missing: tuple[str, ...] = (),
     trigger: tuple[str, ...] = ("citadelle_audit",),
 ) -> set[str]:
     """Return the controls that fail when the last node, or the catalogue, says this."""
@@ -25,7 +24,7 @@ def failing(
     def sql(_cluster: Cluster, node: str, query: str, _database: str = "") -> tuple[str, ...]:
         if query == trail.CLASSES:
             return (classes if node == PG[-1] else "ddl,role,function",)
-        return trigger if query == trail.KEPT else rights
+        return trigger if query == trail.KEPT else missing
 
     monkeypatch.setattr(trail, "sql", sql)
     monkeypatch.setattr(trail, "leader", lambda _: "pg1")
@@ -44,12 +43,9 @@ def test_class_less_is_seen(monkeypatch: pytest.MonkeyPatch, classes: str) -> No
     assert failing(monkeypatch, classes) == {"PG-19"}
 
 
-@pytest.mark.parametrize("lost", range(len(RIGHTS)))
-def test_right_less_is_seen(monkeypatch: pytest.MonkeyPatch, lost: int) -> None:
+def test_right_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
     """The owner took it away, or .env misspells the table."""
-    left = RIGHTS[:lost] + RIGHTS[lost + 1 :]
-
-    assert failing(monkeypatch, rights=left) == {"PG-27"}
+    assert failing(monkeypatch, missing=(f"{PATIENTS} DELETE",)) == {"PG-27"}
 
 
 def test_trigger_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:

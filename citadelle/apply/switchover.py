@@ -22,7 +22,7 @@ from citadelle.apply.pause import Pause
 from citadelle.apply.transactions import Patience
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import decimal
+from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
@@ -233,13 +233,14 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
         return [f"{node} est déjà le primaire"]
     row = members[node]
     tags = row.get("tags", {})
-    lags = [row.get(key, 0) for key in ("lag", "replay_lag")]
+    behind = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
     found = {
         f"{node} n'est pas synchrone ({words.role(row['role'])}) : des écritures acquittées "
         "pourraient y manquer": row["role"] != "sync_standby",
         f"{node} ne réplique pas ({words.state(row['state'])})": row["state"] != "streaming",
-        f"{node} est en retard : {lags[0]} octets à recevoir, {lags[1]} à rejouer (au plus "
-        f"{LAG_BYTES})": not _near(row),
+        f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
+        f"{size(LAG_BYTES)})": not _near(row),
         f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
         or bool(tags.get("nofailover")),
     }

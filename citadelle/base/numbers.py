@@ -8,6 +8,8 @@ HOUR = 3600
 PLURAL = 2
 # Below, a decimal says something.
 SMALL = 100
+KILO = 1000
+UNITS = ("o", "ko", "Mo", "Go", "To")
 
 
 def count(number: float) -> str:
@@ -22,6 +24,14 @@ def amount(number: float | None) -> str:
     if number >= SMALL:
         return count(number)
     return decimal(number, 2 if number < 1 else 1)
+
+
+def size(octets: float) -> str:
+    """Return a number of bytes as people read it."""
+    power = next(
+        (p for p in range(len(UNITS)) if round(octets / KILO**p, 1) < KILO), len(UNITS) - 1
+    )
+    return f"{decimal(octets / KILO**power, 1 if power else 0)} {UNITS[power]}"
 
 
 def duration(seconds: float) -> str:

@@ -15,7 +15,7 @@ from citadelle import pki
 from citadelle.backup import backups
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import decimal, quantity
+from citadelle.base.numbers import decimal, quantity, size
 from citadelle.clients.patroni import Member
 from citadelle.deploy import freshness, render
 from citadelle.deploy.containers import UNKNOWN
@@ -53,8 +53,8 @@ def certificates(rows: Sequence[pki.Row], *, detail: bool) -> Table:
 
 def images(sizes: Mapping[str, int]) -> Table:
     """Return the images and their sizes; layers that they share count in each."""
-    size = "Taille (Mo)"
-    grid = progress.table("Images", "Image", size, numbers=(size,))
+    title = "Taille (Mo)"
+    grid = progress.table("Images", "Image", title, numbers=(title,))
     for name, number in sizes.items():
         grid.add_row(name, f"{number / 1e6:.0f}")
     return grid
@@ -186,10 +186,10 @@ def _state(good: bool, word: str) -> str:  # a colour
     return word if good else f"[red]{progress.plain(word)}[/]"
 
 
-def _lag(size: int | None, seconds: float | None) -> str:
+def _lag(behind: int | None, seconds: float | None) -> str:
     """Return bytes and seconds; what is unknown is a question mark, never a zero."""
     shown = "?" if seconds is None else decimal(seconds)
-    return f"{'?' if size is None else size} o, {shown} s"
+    return f"{'? o' if behind is None else size(behind)}, {shown} s"
 
 
 def _add_member(grid: Table, status: Status, member: Member) -> None:

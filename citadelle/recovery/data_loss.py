@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from citadelle.base import numbers
 from citadelle.base.numbers import decimal
 
 UNKNOWN = "inconnue"
@@ -73,7 +74,7 @@ def size(missing: int | None) -> str:
         return f"octets : {UNKNOWN}"
     if missing == 0:
         return "aucun octet manquant au dernier battement noté ; ensuite, inconnu"
-    return f"au moins {missing} octets de WAL manquent"
+    return f"au moins {numbers.size(missing)} de WAL manquent"
 
 
 def clock(moment: datetime) -> str:

@@ -12,6 +12,7 @@ import psycopg
 from citadelle.apply import lifecycle
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import size
 from citadelle.base.progress import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
@@ -56,7 +57,7 @@ def replication(cluster: Cluster) -> list[str]:
         rows = (line.rpartition("|") for line in ask(STREAMING).splitlines())
         lag = {name: target - int(replayed) for name, _, replayed in rows}
         late = [
-            f"{node} a {lag[node]} octets à rejouer" if node in lag else f"{node} ne réplique pas"
+            f"{node} a {size(lag[node])} à rejouer" if node in lag else f"{node} ne réplique pas"
             for node in cluster.pg
             if node != leader and (node not in lag or lag[node] > 0)
         ]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import decimal
+from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import console
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import postgres
@@ -130,7 +130,7 @@ def _watch(cluster: Cluster, load: Load) -> Iterable[Sample]:
 def parse(rows: str) -> dict[str, tuple[int, float]]:
     """Read ``name|bytes|seconds`` lines."""
     found = (row.split("|") for row in rows.splitlines() if row)
-    return {name: (int(size), float(seconds)) for name, size, seconds in found}
+    return {name: (int(behind), float(seconds)) for name, behind, seconds in found}
 
 
 def _elections(cluster: Cluster) -> dict[str, int | None]:
@@ -168,8 +168,8 @@ def _lag(lags: list[tuple[int, float]]) -> str:
         return "inconnu"
     sizes, times = zip(*lags, strict=True)
     return (
-        f"médiane {statistics.median(sizes):.0f} o, {decimal(statistics.median(times), 2)} s ; "
-        f"maximum {max(sizes)} o, {decimal(max(times), 2)} s"
+        f"médiane {size(statistics.median(sizes))}, {decimal(statistics.median(times), 2)} s ; "
+        f"maximum {size(max(sizes))}, {decimal(max(times), 2)} s"
     )
 
 

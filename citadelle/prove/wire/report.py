@@ -12,7 +12,7 @@ from pathlib import Path
 from rich.table import Table
 
 from citadelle.base import pages, progress
-from citadelle.base.numbers import count, decimal, quantity
+from citadelle.base.numbers import count, quantity, size
 from citadelle.base.pages import Head
 from citadelle.prove.wire import picture
 from citadelle.prove.wire.judgement import Judgement, Kind
@@ -22,9 +22,6 @@ from citadelle.prove.wire.verdict import Result
 STEM = "wire"
 # Alerts are part of a scenario with wrong passwords; the other kinds need no reader's attention.
 NOTEWORTHY = (Kind.UNFINISHED, Kind.REFUSED, Kind.UNANSWERED)
-
-KILO = 1000
-UNITS = ("o", "ko", "Mo", "Go")
 
 
 def table(result: Result) -> Table:
@@ -49,13 +46,6 @@ def _verdict(result: Result, row: Row) -> str:
     if row.exercised:
         return "[green]✔[/]"
     return "[red]✘ non exercé[/]" if row.flow in result.expected else "non exercé"
-
-
-def size(count: int) -> str:
-    """Return a number of bytes as people read it."""
-    power = next((p for p in range(len(UNITS)) if count < KILO ** (p + 1)), len(UNITS) - 1)
-    number = decimal(count / KILO**power) if power else str(count)
-    return f"{number} {UNITS[power]}"
 
 
 def encryption(row: Row) -> str:

@@ -98,7 +98,12 @@ def test_lag_in_json(seconds: dict[str, float], expected: float | None) -> None:
 
 @pytest.mark.parametrize(
     ("seconds", "size", "expected"),
-    [({"pg2": 1.25}, 16, "16 o, 1,2 s"), ({}, None, "? o, ? s"), ({"pg2": 0.0}, 0, "0 o, 0,0 s")],
+    [
+        ({"pg2": 1.25}, 16, "16 o, 1,2 s"),
+        ({}, None, "? o, ? s"),
+        ({}, 16777064, "16,8 Mo, ? s"),
+        ({"pg2": 0.0}, 0, "0 o, 0,0 s"),
+    ],
 )
 def test_lag_in_the_table(seconds: dict[str, float], size: int | None, expected: str) -> None:
     """Bytes and seconds; unknown is a question mark."""

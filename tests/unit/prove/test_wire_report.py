@@ -194,7 +194,8 @@ def test_json_has_stable_keys(refuted: Result) -> None:
         (999, "999 o"),
         (1000, "1,0 ko"),
         (3_210_000, "3,2 Mo"),
-        (5 * 10**12, "5000,0 Go"),
+        (999_999, "1,0 Mo"),
+        (5 * 10**12, "5,0 To"),
     ],
 )
 def test_sizes_are_readable(count: int, shown: str) -> None:

@@ -15,7 +15,6 @@ from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console
 from citadelle.commands.shared import alone, confirm, current_cluster, moment, operator, warn
 from citadelle.model.cluster import Cluster
-from citadelle.prove import restoration
 from citadelle.recovery import aside as aside_
 from citadelle.recovery import in_place
 from citadelle.recovery.copies import Request
@@ -122,6 +121,8 @@ def drill_restore(_c: Context) -> None:
 
     Mesure la perte et la durée : reports/restauration.html.
     """
+    from citadelle.prove import restoration
+
     with operator("rien n'en reste"), alone("drill.restore"):
         cluster = current_cluster()
         drill = restoration.run(cluster, Steps())

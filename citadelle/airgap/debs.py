@@ -20,11 +20,11 @@ from citadelle.airgap.room import writing
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.progress import Steps
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.deploy import debian
 from citadelle.model.settings import Settings
 
-CACHE = ROOT / "build" / "airgap" / "cache" / "debian"
+CACHE = SITE / "build" / "airgap" / "cache" / "debian"
 # What ./bootstrap and `scripts/install_local_tools.sh --engine` ask apt for, by suite.
 _COMMON = ("docker.io", "iptables", "ca-certificates", "mmdebstrap", "apparmor")
 _PYTHON = ("python3", "python3-venv")

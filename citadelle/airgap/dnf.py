@@ -22,12 +22,12 @@ from citadelle.airgap.target import Target
 from citadelle.airgap.wanted import Wanted
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients.confined import WRITE_ANY, Confined
 
 SOURCES = ROOT / "docker" / "dnf"
 # Indexes of another day: what has not changed on a mirror is not fetched again.
-CACHE = ROOT / "build" / "airgap" / "dnf"
+CACHE = SITE / "build" / "airgap" / "dnf"
 # Half a gigabyte over a slow line; dnf itself gives up on a mirror that is silent.
 _SECONDS = 6 * 3600
 _PROXIES = ("http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY")

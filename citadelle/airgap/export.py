@@ -18,11 +18,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.deploy import image_build, kept_images
 from citadelle.model.cluster import Cluster
 
-DIST = ROOT / "dist"
+DIST = SITE / "dist"
 
 
 @dataclass(frozen=True)

@@ -18,9 +18,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from citadelle.airgap.room import writing
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, Home
+from citadelle.base.workspace import SITE, Home
 
-KEY = Home(ROOT).signing_key
+KEY = Home(SITE).signing_key
 _PUBLIC, _PREHASHED = b"Ed", b"ED"
 # 128 bits: what two people read to each other, and what nobody can make a second key for.
 _FINGERPRINT_DIGITS, _GROUP = 32, 4

@@ -13,9 +13,9 @@ from citadelle.airgap.repositories import Depots, Repository
 from citadelle.airgap.target import Target
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import console, table
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 
-FOLDER = ROOT / "dist" / "rpms"
+FOLDER = SITE / "dist" / "rpms"
 _HERE = "@ICI@"
 
 

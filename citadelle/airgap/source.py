@@ -1,14 +1,16 @@
-"""The repository that travels: what is committed, and nothing else."""
+"""The repository that travels: what is committed, or was installed, and nothing else."""
 
 from __future__ import annotations
 
+import hashlib
 import subprocess
-import tomllib
 from datetime import UTC, datetime
 from pathlib import Path
 
+from citadelle.airgap import installed
+from citadelle.base import workspace
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import INSTALLED, ROOT
 
 ARCHIVE = "citadelle.tar"
 TOOLS = ("airgap-verify", "airgap-install")
@@ -17,16 +19,17 @@ _SECONDS = 300
 
 def version() -> str:
     """Return the project's version."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    return str(project["version"])
+    return workspace.version(ROOT)
 
 
 def commit() -> str:
-    """Return the commit that is exported.
+    """Return the commit that is exported; of an installed package, the digest of its files.
 
     Raises:
         CitadelleError: not a git repository, or files that differ from the commit.
     """
+    if INSTALLED:
+        return f"sha256:{hashlib.sha256(installed.archive()).hexdigest()}"
     found = _git("rev-parse", "HEAD").strip()
     if changed := _git("status", "--porcelain").splitlines():
         names = ", ".join(line[3:] for line in changed[:3])
@@ -38,7 +41,9 @@ def commit() -> str:
 
 
 def dated() -> datetime:
-    """Return the commit's date."""
+    """Return the commit's date, or the installation's."""
+    if INSTALLED:
+        return datetime.fromtimestamp(int((ROOT / "pyproject.toml").stat().st_mtime), UTC)
     return datetime.fromtimestamp(int(_git("log", "-1", "--format=%ct")), UTC)
 
 
@@ -61,6 +66,9 @@ def tools() -> list[Path]:
 def archive(folder: Path) -> None:
     """Write the commit as a tar file; the same commit gives the same bytes."""
     folder.mkdir(parents=True)
+    if INSTALLED:
+        (folder / ARCHIVE).write_bytes(installed.archive())
+        return
     # The operator's own umask for archives would be a difference.
     _git("-c", "tar.umask=0022", "archive", "--format=tar", f"--output={folder / ARCHIVE}", "HEAD")
 

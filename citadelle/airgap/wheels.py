@@ -22,12 +22,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import ROOT, SITE
 from citadelle.deploy import image_build, images
 from citadelle.model.cluster import Cluster
 
-CACHE = ROOT / "build" / "airgap" / "cache" / "wheels"
-FOLDER = ROOT / "dist" / "wheels"
+CACHE = SITE / "build" / "airgap" / "cache" / "wheels"
+FOLDER = SITE / "dist" / "wheels"
 PROJECT = ROOT / "requirements.lock"
 # The Pythons of the hosts: RHEL 8 and 9 (3.11, 3.12), RHEL 10 (3.12), Debian 12 (3.11) and 13.
 PYTHONS = ("3.11", "3.12", "3.13")

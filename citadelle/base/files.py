@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import stat
 from pathlib import Path
 
 
@@ -25,6 +26,11 @@ def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)
+
+
+def mode(path: Path) -> int:
+    """Return a file's mode as git keeps it: executable or not, whatever the umask."""
+    return 0o755 if path.stat().st_mode & stat.S_IXUSR else 0o644
 
 
 def digest(path: Path, algorithm: str) -> str:

@@ -15,11 +15,11 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from citadelle.base import files
+from citadelle.base import files, program
 from citadelle.base.numbers import amount, count, decimal, duration, quantity
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import PACKAGE, SITE
 
-REPORTS = ROOT / "reports"
+REPORTS = SITE / "reports"
 INDEX = "index.html"
 # What a page says of itself in its head, for the index.
 META = re.compile(r'<meta name="citadelle-([a-z]+)" content="([^"]*)">')
@@ -42,7 +42,7 @@ class Head:
 @cache
 def _environment() -> Environment:
     made = Environment(
-        loader=FileSystemLoader(ROOT / "citadelle"),
+        loader=FileSystemLoader(PACKAGE),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
@@ -55,7 +55,7 @@ def _environment() -> Environment:
 
 def render(template: str, head: Head, **values: object) -> str:
     """Return a page; ``template`` is a path below ``citadelle/``."""
-    return _environment().get_template(template).render(head=head, **values)
+    return program.named(_environment().get_template(template).render(head=head, **values))
 
 
 def write(folder: Path, stem: str, page: str, content: object) -> Path:

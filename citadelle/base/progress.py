@@ -7,16 +7,27 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Any
 
 from rich import box
 from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
+from rich.text import Text
 
+from citadelle.base import program
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 
-console = Console(highlight=False)
+
+class _Console(Console):
+    """Every text goes through ``render_str``, a table's cells too, before it is wrapped."""
+
+    def render_str(self, text: str, **options: Any) -> Text:  # noqa: ANN401  # Rich's own
+        return super().render_str(program.named(text), **options)
+
+
+console = _Console(highlight=False)
 # How often a condition is looked at again, in seconds.
 POLL_SECONDS = 0.5
 # How long what is asked may fail to answer before the wait is given up: a container that is being

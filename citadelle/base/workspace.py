@@ -1,18 +1,26 @@
-"""Where things lie on the operator's disk: the checkout, and the home of one cluster.
+"""Where things lie on the operator's disk: the project's files, and the home of one cluster.
 
 A home holds one cluster's ``.env`` and ``machines.yml``, and its ``build/`` (certificates,
-rendered files). The default home is the checkout; ``nox -s verify`` uses another one
-(``CITADELLE_HOME``) when it brings up a cluster of its own, so that it never touches the user's.
+rendered files). The default home is the checkout, or the current folder for the installed package;
+``nox -s verify`` uses another one (``CITADELLE_HOME``) when it brings up a cluster of its own, so
+that it never touches the user's.
 """
 
 from __future__ import annotations
 
 import os
+import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
 HOME_VARIABLE = "CITADELLE_HOME"
+PACKAGE = Path(__file__).resolve().parents[1]
+# A wheel carries the rest of the repository inside the package (pyproject.toml).
+INSTALLED = (PACKAGE / "_project").is_dir()
+# The project's own files, config/, docker/, scripts/...: only ever read.
+ROOT = PACKAGE / "_project" if INSTALLED else PACKAGE.parent
+# Where reports, bundles and caches are written; the homes of one checkout share them.
+SITE = Path(os.environ.get(HOME_VARIABLE) or ".").resolve() if INSTALLED else ROOT
 # Set when the tests may break the cluster of that home: it was made for them.
 DISPOSABLE_VARIABLE = "CITADELLE_DISPOSABLE"
 # Who started what: a label on every object. CI marks its own (`.ci/run`) to find them again.
@@ -59,6 +67,11 @@ class Home:
     def lock(self) -> Path:
         """Held by the command that changes this cluster or its files."""
         return self.build / "commande.lock"
+
+    @property
+    def location(self) -> Path:
+        """Where this folder was when the installed command last used it: a copy says so too."""
+        return self.build / "dossier"
 
     @property
     def debian(self) -> Path:
@@ -117,8 +130,14 @@ class Home:
 
 
 def home() -> Home:
-    """Return the home named by ``CITADELLE_HOME``, or the checkout."""
-    return Home(Path(os.environ.get(HOME_VARIABLE) or ROOT).resolve())
+    """Return the home named by ``CITADELLE_HOME``, else the checkout or the current folder."""
+    return Home(Path(os.environ.get(HOME_VARIABLE) or SITE).resolve())
+
+
+def version(root: Path = ROOT) -> str:
+    """Return the project's version."""
+    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    return str(project["version"])
 
 
 def origin() -> str:

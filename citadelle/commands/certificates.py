@@ -15,7 +15,14 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, complete_env, current_cluster, operator, warn
+from citadelle.commands.shared import (
+    alone,
+    complete_env,
+    create_env,
+    current_cluster,
+    operator,
+    warn,
+)
 from citadelle.deploy import services, systemd
 from citadelle.model import env, env_file, rules_places
 from citadelle.observe import show
@@ -25,7 +32,7 @@ from citadelle.observe import show
 def certs(_c: Context, detail: bool = False) -> None:
     """Émettre les certificats absents ou bientôt expirés."""
     with operator(), alone("certs"):
-        if env.create(home()):
+        if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
         if env_file.outdated(home().env_file)[1]:
             current_cluster()  # if it is refused, the earlier release can still read it

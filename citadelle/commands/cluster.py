@@ -21,7 +21,15 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.clients import engine
-from citadelle.commands.shared import alone, complete_env, confirm, current_cluster, operator, warn
+from citadelle.commands.shared import (
+    alone,
+    complete_env,
+    confirm,
+    create_env,
+    current_cluster,
+    operator,
+    warn,
+)
 from citadelle.deploy import image_build, images, kept_images
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -39,7 +47,7 @@ def env_(_c: Context) -> None:
     with operator(), alone("env"):
         if env.place(home()):
             console.print("machines.yml créé : les machines et leurs nœuds. Relisez-le.")
-        if env.create(home()):
+        if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard. Relisez-le.")
         elif not complete_env():
             console.print(".env existe : inchangé.")
@@ -96,7 +104,7 @@ def down(_c: Context) -> None:
 def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") -> None:
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
     with operator(), alone("destroy"):
-        cluster = current_cluster()
+        cluster = current_cluster(namesake=True)  # it removes by authority
         name, authority = cluster.name, ca or pki.fingerprint(cluster.home)
         if not yes:
             asked = f"Données et sauvegardes de « {name} » perdues. Tapez son nom : "

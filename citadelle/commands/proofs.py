@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
@@ -127,7 +127,7 @@ def audit(_c: Context) -> None:
         found = run.run(current_cluster())
         written = page.write(found)
         run.show(found)
-        console.print(f"Rapport : {written.relative_to(ROOT)}")
+        console.print(f"Rapport : {written.relative_to(SITE)}")
         if found.failed:
             raise Exit("L'audit demande une décision (voir ci-dessus).", code=1)
 
@@ -162,7 +162,7 @@ def prove_wan(
         cluster = on_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
         found = steady.run(cluster, line, duration)
         steady.show(found)
-        console.print(f"Rapport : {steady.write(found, REPORTS).relative_to(ROOT)}")
+        console.print(f"Rapport : {steady.write(found, REPORTS).relative_to(SITE)}")
         if found.problems():
             raise Exit("Quelque chose n'a pas tenu (voir ci-dessus).", code=1)
 

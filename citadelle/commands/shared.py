@@ -16,9 +16,10 @@ from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
-from citadelle.base.workspace import home
+from citadelle.base.workspace import INSTALLED, home
 from citadelle.clients import engine, operator_lock
 from citadelle.deploy import toolbox
+from citadelle.machines import site
 from citadelle.model import env, moments, places
 from citadelle.model.cluster import Cluster
 
@@ -66,11 +67,15 @@ def operator(resume: str = "« invoke up » reprend où il en était") -> Iterat
 
 # They only change this machine's files and images.
 LOCAL = ("env", "certs", "build", "vault.export", "vault.import")
+# They may begin in an empty folder.
+CREATING = ("env", "certs", "vault.import")
 
 
 @contextlib.contextmanager
 def alone(task: str) -> Iterator[None]:
     """Let no other command change this cluster or its files meanwhile, here or from elsewhere."""
+    if INSTALLED and task not in CREATING and not home().env_file.exists():
+        current_cluster()  # refused, before the lock leaves a build/ in just any folder
     with lock.held(home().lock, f"invoke {task}"):
         known = task not in LOCAL and home().machines.is_file()
         machines = places.load(home().machines).machines if known else ()
@@ -78,9 +83,28 @@ def alone(task: str) -> Iterator[None]:
             yield
 
 
-def current_cluster() -> Cluster:
-    """Return this home's cluster, as ``.env`` describes it."""
-    return Cluster.load(home())
+def current_cluster(*, namesake: bool = False) -> Cluster:
+    """Return this home's cluster, as ``.env`` describes it.
+
+    With ``namesake``, another authority's cluster may have the same name.
+    """
+    cluster = Cluster.load(home())
+    if INSTALLED:
+        site.refuse_copy(cluster)
+        if not namesake:
+            site.refuse_namesake(cluster)
+    return cluster
+
+
+def create_env() -> bool:
+    """Write ``.env`` unless it exists; return whether it was written."""
+    own = site.identity(home()) if INSTALLED and not home().env_file.exists() else {}
+    created = env.create(home(), own)
+    if created and own:
+        console.print(f"Nouveau cluster dans {plain(str(home().path))} :", soft_wrap=True)
+        for name, value in own.items():
+            console.print(f"  {name}={value}")
+    return created
 
 
 def moment(cluster: Cluster, option: str, text: str) -> datetime:

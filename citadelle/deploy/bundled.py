@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 
 # Written by airgap-install: images that it has compared with what was signed, and their identifier.
-CARRIED = ROOT / ".citadelle-images.json"
+CARRIED = SITE / ".citadelle-images.json"
 
 
 def verified() -> dict[str, str]:

@@ -16,7 +16,7 @@ from citadelle import pki
 from citadelle.base import files, lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, owned
 from citadelle.deploy import bundled, containers, debian, images, packages, shipping
@@ -27,8 +27,8 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 # Shared by every cluster of the checkout: wheels hold nothing of a cluster.
-WHEELS = ROOT / "build" / "wheels" / "patroni"
-CONTEXT = ROOT / "build" / "images"
+WHEELS = SITE / "build" / "wheels" / "patroni"
+CONTEXT = SITE / "build" / "images"
 # A slow machine with a slow mirror; a build that takes longer is stuck.
 BUILD_SECONDS = 1800
 # An interrupted build goes on with the packages that it began with, if they are no older.
@@ -244,7 +244,7 @@ def _build(stage: str, arguments: dict[str, str], *options: str) -> None:
     given = [f"--build-arg={key}={value}" for key, value in arguments.items()]
     with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
         context = Path(scratch) / stage
-        shutil.copytree(images.SOURCES, context, ignore=shutil.ignore_patterns(*images.IGNORED))
+        images.copy_sources(context)
         (context / "Dockerfile").write_text(recipe.only(stage), encoding="utf-8")
         if WHEEL_INSTALLER in recipe.closure([stage]):
             shutil.copytree(WHEELS, context / "wheels")

@@ -10,7 +10,8 @@ import hashlib
 from collections.abc import Iterable
 from pathlib import Path
 
-from citadelle.base.workspace import ROOT
+from citadelle.base import files
+from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
 from citadelle.deploy import bundled
 from citadelle.model.roles import UID
@@ -35,7 +36,7 @@ ARGUMENTS = {
     "POSTGRESQL_MINIMUM": POSTGRESQL_MINIMUM,
 }
 # Of the checkout, as docker/ is: each of its clusters gets it at its next `up` or `roll`.
-EDITION = ROOT / "build" / "edition"
+EDITION = SITE / "build" / "edition"
 
 
 def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
@@ -79,6 +80,20 @@ def _sources() -> list[Path]:
     """Return the files that images are made of; not what Python left beside those it ran."""
     found = (path for path in SOURCES.rglob("*") if path.is_file())
     return sorted(p for p in found if not set(p.relative_to(SOURCES).parts) & set(IGNORED))
+
+
+def copy_sources(context: Path) -> None:
+    """Copy them with git's two modes: an installed package may be read-only, or its owner's alone.
+
+    COPY keeps modes, which the tag does not cover.
+    """
+    for source in _sources():
+        target = context / source.relative_to(SOURCES)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(source.read_bytes())
+        target.chmod(files.mode(source))
+    for folder in filter(Path.is_dir, context.rglob("*")):
+        folder.chmod(0o755)
 
 
 def name(topology: Topology, stage: str, edition: str | None = None) -> str:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, Home
+from citadelle.base.workspace import INSTALLED, ROOT, Home
 from citadelle.model import env_lines, migration, spelling
 from citadelle.model.credentials import CREDENTIALS, KEPT
 from citadelle.model.rules import RULES
@@ -103,6 +103,11 @@ def text(env_file: Path) -> str:
 
 def _open(env_file: Path) -> tuple[str, bool]:
     """Return what :func:`spelling.decoded` does, of a file that nobody else may read."""
+    if INSTALLED and not env_file.is_file():
+        raise CitadelleError(
+            f"{env_file} absent : placez-vous dans le dossier du cluster, ou lancez « invoke env » "
+            "pour en créer un ici."
+        )
     if not env_file.is_file():
         raise CitadelleError(f"{env_file.name} absent : lancez « invoke env » pour le créer.")
     mode = stat.S_IMODE(env_file.stat().st_mode)

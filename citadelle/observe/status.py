@@ -12,7 +12,7 @@ from citadelle import pki
 from citadelle.backup import backups, drilled, mirror, repository, vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.clients import connect, dcs, lag, pgbouncer
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd import Member as EtcdMember
@@ -227,7 +227,7 @@ def health(cluster: Cluster) -> Status:
     What does not answer is reported, not raised.
     """
     ca = cluster.home.pki / "server" / "ca.crt"
-    shown = ca.relative_to(ROOT) if ca.is_relative_to(ROOT) else ca
+    shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
     # First: who does not answer is not waited for again.
     found, silent = containers.look(cluster)
     members, paused = Patroni(cluster).view()

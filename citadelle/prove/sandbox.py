@@ -7,7 +7,6 @@ project cannot go unnoticed.
 from __future__ import annotations
 
 import hashlib
-import socket
 from collections.abc import Mapping
 from ipaddress import IPv4Network
 
@@ -15,8 +14,8 @@ from citadelle import pki
 from citadelle.apply import removal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import ROOT, Home
-from citadelle.clients import engine
+from citadelle.base.workspace import SITE, Home
+from citadelle.machines import site
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
@@ -32,7 +31,7 @@ SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 
 def home(purpose: str) -> Home:
     """Return the home of this checkout's sandbox for a purpose (``verify``, ``lifecycle``)."""
-    return Home(ROOT / "build" / purpose)
+    return Home(SITE / "build" / purpose)
 
 
 def prepare(
@@ -69,12 +68,12 @@ def remove(place: Home) -> list[str]:
 
 def _name(purpose: str) -> str:
     """Return a name of this checkout's own: two checkouts verify side by side."""
-    return f"{purpose}-{hashlib.sha256(str(ROOT).encode()).hexdigest()[:8]}"
+    return f"{purpose}-{hashlib.sha256(str(SITE).encode()).hexdigest()[:8]}"
 
 
 def overrides(purpose: str, shift: int = INSIDE_PORT_SHIFT) -> dict[str, str]:
     """Return what differs from ``.env.example``: name, networks, every port and every user."""
-    published = filter(_free, PUBLISHED_PORTS)
+    published = filter(site.port_is_free, PUBLISHED_PORTS)
     values = {"CLUSTER_NAME": _name(purpose), "SUBNET": str(free_subnet())}
     defaults = env.defaults()
     for name, field in FIELDS.items():
@@ -88,24 +87,9 @@ def overrides(purpose: str, shift: int = INSIDE_PORT_SHIFT) -> dict[str, str]:
     return values
 
 
-def _free(port: int) -> bool:
-    """Tell whether nobody has a port, on any address."""
-    with socket.socket() as probe:
-        try:
-            probe.bind(("", port))
-        except OSError:
-            return False
-    return True
-
-
 def free_subnet() -> IPv4Network:
     """Return a /22 that no network of the engine has."""
-    taken = [
-        IPv4Network(config["Subnet"])
-        for found in engine.inspect("network", *engine.docker("network", "ls", "-q").split())
-        for config in found["IPAM"]["Config"] or []
-        if ":" not in config.get("Subnet", ":")
-    ]
+    taken = site.taken_subnets()
     for candidate in SUBNETS:
         if not any(candidate.overlaps(other) for other in taken):
             return candidate

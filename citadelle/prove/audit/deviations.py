@@ -15,9 +15,11 @@ from typing import Any
 import yaml
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import ROOT, SITE
 
 FILE = ROOT / "config" / "audit" / "ecarts.yml"
+# The same file in a checkout; beside the installed package, the site's own.
+OWN = SITE / FILE.relative_to(ROOT)
 # What each entry holds, as its author writes it, and the type that YAML gives it.
 KEYS = {
     "controle": str,
@@ -46,6 +48,11 @@ class Deviation:
     def covers(self, today: date) -> bool:
         """Tell whether the review still holds."""
         return self.reviewed <= today < self.until
+
+
+def accepted() -> dict[str, Deviation]:
+    """Return the project's deviations and the site's, which replace those of the same control."""
+    return load() | (load(OWN) if OWN.exists() else {})
 
 
 def load(file: Path = FILE) -> dict[str, Deviation]:

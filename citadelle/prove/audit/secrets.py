@@ -14,7 +14,7 @@ from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.clients import engine, streams
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, secret_scan
@@ -116,13 +116,13 @@ def written(cluster: Cluster, *roots: Path) -> Iterator[Path]:
 
 
 def _reports(cluster: Cluster) -> Finding:
-    roots = (ROOT / "reports", ROOT / "build", cluster.home.build)
+    roots = (SITE / "reports", SITE / "build", cluster.home.build)
 
     def texts() -> Iterator[Haystack]:
         for path in written(cluster, *roots):
             # Gone since it was listed: nothing of it is left to find.
             with suppress(FileNotFoundError), path.open("rb") as file:
-                yield os.path.relpath(path, ROOT), secret_scan.plain(file)
+                yield os.path.relpath(path, SITE), secret_scan.plain(file)
 
     command = "grep -r -a -F -f SECRETS reports build --exclude-dir=pki"
     return _searched(cluster, texts(), "fichiers de reports/ et build/", command)
@@ -130,8 +130,8 @@ def _reports(cluster: Cluster) -> Finding:
 
 def _history(cluster: Cluster) -> Finding:
     git = shutil.which("git")
-    argv = ["git", "-C", str(ROOT), *HISTORY]
-    if not (ROOT / ".git").exists():
+    argv = ["git", "-C", str(SITE), *HISTORY]
+    if not (SITE / ".git").exists():
         return Finding(True, "pas un dépôt git : aucun historique ici", shlex.join(argv))
     if git is None:
         raise CitadelleError("git introuvable : l'historique du dépôt n'a pas été examiné.")

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import SITE
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal
 from citadelle.prove.chaos import mend, report, watch
@@ -56,7 +56,7 @@ def play(
         if outcomes:
             report.show(outcomes)
             page = report.write(cluster.topology, outcomes)
-            console.print(f"Rapport : {page.relative_to(ROOT)}")
+            console.print(f"Rapport : {page.relative_to(SITE)}")
             _clear(cluster)
     return report.survived(outcomes)
 

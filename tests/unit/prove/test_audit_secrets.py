@@ -93,7 +93,7 @@ def test_secret_in_a_report_turns_red(
     """Reports are sent to others."""
     (tmp_path / "reports").mkdir()
     (tmp_path / "reports" / "junit.xml").write_bytes(b"<failure>" + VALUE)
-    monkeypatch.setattr(secrets, "ROOT", tmp_path)
+    monkeypatch.setattr(secrets, "SITE", tmp_path)
     assert secrets._reports(cluster).seen == f"{NAME} trouvé dans reports/junit.xml"
 
 
@@ -117,7 +117,7 @@ def test_secret_of_an_old_commit_turns_red(
     for order in (["add", "notes"], ["commit", "-qm", "a"], ["rm", "-q", "notes"]):
         subprocess.run([*git, *order], check=True)
     subprocess.run([*git, "commit", "-qm", "b"], check=True)
-    monkeypatch.setattr(secrets, "ROOT", tmp_path)
+    monkeypatch.setattr(secrets, "SITE", tmp_path)
     assert secrets._history(cluster).seen == f"{NAME} trouvé dans historique git"
 
 

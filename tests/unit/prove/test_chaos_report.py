@@ -172,7 +172,7 @@ def test_report_survives_an_interrupted_campaign(
     written: list[int] = []
     monkeypatch.setattr(command, "campaign", campaign)
     monkeypatch.setattr(watch, "clear", lambda _cluster: None)
-    monkeypatch.setattr(command, "ROOT", tmp_path)
+    monkeypatch.setattr(command, "SITE", tmp_path)
     monkeypatch.setattr(report, "write", write)
     with pytest.raises(KeyboardInterrupt):
         command.play(factory.CLUSTER, [TARGET], 1, None)

@@ -1,0 +1,103 @@
+"""The help, in French: commands by job, and one command's options."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Mapping
+
+from invoke.collection import Collection
+from invoke.parser.context import ParserContext
+from rich.markup import escape
+from rich.padding import Padding
+from rich.table import Table
+
+from citadelle.base.progress import console
+from citadelle.base.workspace import ROOT
+
+# A task of the root, or a whole group of tasks.py; tests/unit/commands/test_usage.py wants all.
+JOBS = {
+    "Installer et démarrer": "env certs machines flows tune build up start down destroy",
+    "Surveiller": "status doctor logs trace watch",
+    "Bases et rôles": "db psql",
+    "Modifier et mettre à jour": "plan render switchover roll restart update upgrade rotate",
+    "Sauvegarder et restaurer (PITR)": "backup restore vault",
+    "Réparer, reprise après sinistre (PRA)": "failover node etcd dr",
+    "Tester et auditer": "audit drill bench stress chaos wan prove",
+    "Sans Internet": "airgap",
+    "Outils": "etcdctl patronictl sh tools fencer",
+}
+OTHERS = "Autres"
+OPTIONS = {
+    "--help [COMMANDE]": "Cette aide, ou les options d'une commande.",
+    "--list [GROUPE]": "Les commandes, ou celles d'un groupe.",
+    "--version": "La version.",
+    "--print-completion-script SHELL": "La complétion pour bash, zsh ou fish.",
+}
+
+
+def by_job(tasks: Collection) -> dict[str, list[str]]:
+    """Return the tasks of each job; those that `JOBS` forgets are under `OTHERS`."""
+    names = list(tasks.task_names)
+    found = {
+        job: [name for head in heads.split() for name in names if name.partition(".")[0] == head]
+        for job, heads in JOBS.items()
+    }
+    found[OTHERS] = [name for name in names if not any(name in one for one in found.values())]
+    return {job: listed for job, listed in found.items() if listed}
+
+
+def overview(binary: str, tasks: Collection) -> None:
+    """Print the whole help."""
+    console.print(f"Usage : {binary} COMMANDE [OPTIONS] [COMMANDE [OPTIONS]]…")
+    console.print(f"Pour commencer : {binary} certs up")
+    commands(tasks)
+    _section("Options", OPTIONS)
+    console.print(f"\nManuel : {escape(str(ROOT / 'docs'))}", soft_wrap=True)
+
+
+def commands(tasks: Collection, group: str = "") -> None:
+    """Print the commands by job, each under its shortest name; only one group's if it is named."""
+    aliases = tasks.task_names
+    width = max(map(len, aliases))
+    for job, names in by_job(tasks).items():
+        rows = {
+            min([name, *aliases[name]], key=len): _text(tasks, name).partition("\n")[0]
+            for name in names
+            if not group or name.startswith(f"{group}.")
+        }
+        _section(job, rows, width)
+
+
+def command(binary: str, tasks: Collection, name: str, context: ParserContext) -> None:
+    """Print what one command does, and its options."""
+    needed = [str(one.name).upper() for one in context.positional_args]
+    options = {_french(flags): text or "" for flags, text in context.help_tuples()}
+    _line(["Usage :", binary, name, *needed, "[OPTIONS]" if options else ""])
+    for paragraph in _text(tasks, name).split("\n\n"):
+        console.print()
+        _line(paragraph.splitlines())
+    _section("Options", options)
+
+
+def _text(tasks: Collection, name: str) -> str:
+    return inspect.getdoc(tasks[name]) or ""
+
+
+def _line(words: Iterable[str]) -> None:
+    console.print(escape(" ".join(filter(None, words))))
+
+
+def _french(flags: str) -> str:
+    return flags.replace("STRING", "VALEUR").replace("INT", "NOMBRE")
+
+
+def _section(title: str, rows: Mapping[str, str], width: int = 0) -> None:
+    if not rows:
+        return
+    grid = Table.grid(padding=(0, 2))
+    grid.add_column(min_width=width, no_wrap=True)
+    grid.add_column(overflow="fold")
+    for row in rows.items():
+        grid.add_row(*map(escape, row))
+    console.print(f"\n[bold]{title}[/]")
+    console.print(Padding.indent(grid, 2))

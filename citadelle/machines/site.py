@@ -1,0 +1,143 @@
+"""Two folders are two clusters: the installed command keeps each away from the other's."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import socket
+import unicodedata
+from contextlib import suppress
+from ipaddress import IPv4Network
+from pathlib import Path
+
+from citadelle import pki
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.deploy import compose
+from citadelle.model import env, env_file
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import Machine
+from citadelle.model.settings import KINDS
+
+# Clusters made for tests take theirs from 10.208.0.0/16 (prove/sandbox.py).
+SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))
+# Added to every published port, which keeps its last digits and stays below the ephemeral 32768.
+SHIFTS = range(10000, 23000, 100)
+# Of the folder's name, in the cluster's.
+LETTERS = 12
+# A healthy engine lists in a tenth of a second.
+LIST_SECONDS = 20
+
+
+def identity(home: Home) -> dict[str, str]:
+    """Return the name, and beside another cluster the subnet and ports, of a new ``.env``.
+
+    They are drawn among those that are free: a cluster that is stopped shows neither of its own.
+    """
+    defaults = env.defaults()
+    values = {"CLUSTER_NAME": _name(home.path)}
+    ports = {
+        name: [int(port) for port in defaults[name].split(",")]
+        for name, kind in KINDS.items()
+        if kind == "port/hôte"
+    }
+    every = [port for some in ports.values() for port in some]
+    usual, neighbours, taken = IPv4Network(defaults["SUBNET"]), False, []
+    with suppress(CitadelleError):  # no engine yet: no other cluster either
+        neighbours, taken = bool(engine.names("volume", cluster=None)), taken_subnets()
+    free = [one for one in SUBNETS if not any(map(one.overlaps, taken))]
+    if (neighbours or usual not in free) and (others := [one for one in free if one != usual]):
+        values["SUBNET"] = str(secrets.choice(others))
+    if neighbours or not all(map(port_is_free, every)):
+        shifts = [n for n in SHIFTS if all(port_is_free(port + n) for port in every)]
+        shift = secrets.choice(shifts or SHIFTS)  # `up` names a port that is taken
+        values |= {name: ",".join(str(p + shift) for p in some) for name, some in ports.items()}
+    return values
+
+
+def _name(folder: Path) -> str:
+    """Return the folder's name as a cluster's, and four drawn digits: /a/prod is not /b/prod."""
+    letters = unicodedata.normalize("NFKD", folder.name).encode("ascii", "ignore").decode().lower()
+    stem = re.sub("[^a-z0-9]+", "-", letters).lstrip("-0123456789")[:LETTERS].rstrip("-")
+    return f"{stem or 'citadelle'}-{secrets.token_hex(2)}"
+
+
+def port_is_free(port: int) -> bool:
+    """Tell whether nobody has a port, on any address."""
+    with socket.socket() as probe:
+        try:
+            probe.bind(("", port))
+        except OSError:
+            return False
+    return True
+
+
+def taken_subnets() -> list[IPv4Network]:
+    """Return the IPv4 networks of this machine's engine."""
+    return [
+        IPv4Network(config["Subnet"])
+        for found in engine.inspect("network", *engine.docker("network", "ls", "-q").split())
+        for config in found["IPAM"]["Config"] or []
+        if ":" not in config.get("Subnet", ":")
+    ]
+
+
+def refuse_copy(cluster: Cluster) -> None:
+    """Raise CitadelleError in a copy of a folder that still describes the same cluster.
+
+    It has the same authority: nothing in the engine tells the two apart.
+    """
+    home = cluster.home
+    first = Path(os.fsdecode(home.location.read_bytes())) if home.location.is_file() else None
+    if first == home.path:
+        return
+    # Under another name too: Compose would go by the copied compose.env until the next `up`.
+    names = {cluster.name, compose.read_env(home.compose_env).get("CLUSTER_NAME", cluster.name)}
+    if first and _describes(Home(first), names) and not first.samefile(home.path):
+        raise CitadelleError(
+            f"Ce dossier est une copie de {first}, et agirait sur son cluster ; rien n'a été "
+            "touché. Pour un autre cluster : « invoke certs up » dans un dossier vide. Pour "
+            f"administrer celui-là d'ici : supprimez {home.location}."
+        )
+    with suppress(OSError):  # a full disk must not keep anybody from looking at the cluster
+        files.replace(home.location, os.fsencode(home.path))
+
+
+def _describes(other: Home, names: set[str]) -> bool:
+    try:
+        return env_file.read(other.env_file).values.get("CLUSTER_NAME") in names
+    except (CitadelleError, OSError):  # moved away, or there and another account's
+        return os.path.lexists(other.env_file)
+
+
+def refuse_namesake(cluster: Cluster) -> None:
+    """Raise CitadelleError when the name is that of another authority's cluster.
+
+    Containers are addressed by name: with a copied ``.env``, `restart` would restart the other's.
+    """
+    home, topology = cluster.home, cluster.topology
+    if topology.several and compose.read_env(home.compose_env).get("CLUSTER_NAME") == cluster.name:
+        return  # started from here; a dead machine would be waited for before every command
+    found = engine.each(topology.machines, lambda one: _authorities(cluster.name, one))
+    others = set().union(*found.values())
+    with suppress(CitadelleError):  # no certificates here yet
+        others.discard(pki.fingerprint(home))
+    if others:
+        raise CitadelleError(
+            f"Le cluster « {cluster.name} » existe déjà, avec une autre autorité ({min(others)}) "
+            f"que celle de {home.path} ; rien n'a été touché. Lancez la commande dans son dossier, "
+            "remettez ici son build/pki, ou changez CLUSTER_NAME, SUBNET et les *_PUBLISHED_PORTS "
+            f"de .env. Pour le supprimer avec ses données : « invoke destroy --ca {min(others)} »."
+        )
+
+
+def _authorities(name: str, machine: Machine) -> set[str]:
+    argv = ("volume", "ls", f"--filter=label=fr.citadelle.cluster={name}")
+    form = '--format={{.Label "fr.citadelle.ca"}}'
+    try:
+        return set(engine.docker(*argv, form, seconds=LIST_SECONDS, on=machine).split())
+    except CitadelleError:  # what needs this engine will say so
+        return set()

@@ -1,0 +1,76 @@
+"""From the wheel: `citadelle certs up` in an empty folder, and what an operator does next."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from citadelle import pki
+from citadelle.apply import removal
+from citadelle.base.workspace import Home
+from citadelle.clients import connect
+from citadelle.model.cluster import Cluster
+from tests import wheel
+
+# The images are built first.
+UP_SECONDS = 3600
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    """The wheel, installed; nothing is written beside it."""
+    found = wheel.install(tmp_path_factory.mktemp("wheel"))
+    before = {*found.path.rglob("*")}
+    yield found
+    assert {*found.path.rglob("*")} == before
+
+
+@pytest.fixture(scope="module")
+def site(installed, tmp_path_factory):
+    """The cluster of a folder that was empty; its name is new at each run, so its images go too."""
+    home = Home(tmp_path_factory.mktemp("installed"))
+    try:
+        print(installed.succeed(home.path, "certs", "up", seconds=UP_SECONDS))
+        yield Cluster.load(home)
+    finally:
+        if (home.pki / "server" / "ca.crt").is_file():
+            marks = Cluster.load(home).name, pki.fingerprint(home)
+            removal.destroy(*marks)
+            removal.remove_images(*marks)
+
+
+def test_cluster_serves(installed, site):
+    """And is as its folder describes it."""
+    connect.round_trip(site)
+    installed.succeed(site.home.path, "status")
+
+    assert json.loads(installed.succeed(site.home.path, "plan", "--json"))["actions"] == []
+
+
+def test_audit_reports_in_the_folder(installed, site):
+    """With the deviations that the project accepts."""
+    installed.succeed(site.home.path, "audit", seconds=UP_SECONDS)
+
+    assert "citadelle status" in (site.home.path / "reports" / "audit.html").read_text()
+
+
+def test_second_folder_leaves_it_alone(installed, site, tmp_path):
+    """Another name, subnet and ports: its plan passes the checks, and `destroy` finds nothing."""
+    installed.succeed(tmp_path, "certs", "plan", "destroy", "--yes")
+    second = Cluster.load(Home(tmp_path))
+    ports = [{one.port for one in each.topology.endpoints} for each in (site, second)]
+
+    assert not second.settings.subnet.overlaps(site.settings.subnet)
+    assert set.isdisjoint(*ports)
+    installed.succeed(site.home.path, "status")
+
+
+def test_copied_env_is_refused(installed, site, tmp_path):
+    """`restart` would find the first cluster's containers by their names."""
+    for file in (site.home.env_file, site.home.machines):
+        shutil.copy(file, tmp_path)
+    done = installed.run(tmp_path, "restart", "--node=pg1")
+
+    assert (done.returncode, pki.fingerprint(site.home) in done.stderr) == (2, True)

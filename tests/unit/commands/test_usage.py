@@ -1,0 +1,97 @@
+"""The help, and the name of the program in what is printed."""
+
+import pytest
+from invoke.collection import Collection
+from invoke.tasks import Task
+
+from citadelle.base import program
+from citadelle.base.progress import console, table
+from citadelle.commands import usage
+from citadelle.commands.__main__ import Citadelle
+from tasks import namespace
+
+
+@pytest.fixture(autouse=True)
+def _invoke_again():
+    yield
+    program.call(program.INVOKE, ())
+
+
+@pytest.fixture
+def citadelle(capsys):
+    """Run the installed command's parser; return its exit code and what it printed."""
+
+    def run(*argv):
+        with pytest.raises(SystemExit) as ended:
+            Citadelle(namespace=namespace).run(["citadelle", *argv])
+        return ended.value.code, "".join(capsys.readouterr())
+
+    return run
+
+
+def test_every_task_has_one_job():
+    """A new task of the root, or a new group, takes its place in `usage.JOBS`."""
+    jobs = usage.by_job(namespace)
+
+    assert jobs.get(usage.OTHERS) is None
+    assert sorted(name for names in jobs.values() for name in names) == sorted(namespace.task_names)
+
+
+def test_forgotten_task_is_still_shown():
+    """Until it has a job."""
+    tasks = Collection(Task(lambda _: None, name="nouvelle"))
+
+    assert usage.by_job(tasks) == {usage.OTHERS: ["nouvelle"]}
+
+
+def test_help_is_grouped(citadelle):
+    """Also without any argument."""
+    code, said = citadelle()
+
+    assert (code, said) == citadelle("--help")
+    assert said.index("Surveiller") < said.index("  status ") < said.index("Bases et rôles")
+    assert "invoke " not in said
+
+
+@pytest.mark.parametrize("name", sorted(namespace.task_names))
+def test_help_of_a_task(citadelle, name):
+    """Its examples too are for this program."""
+    code, said = citadelle(name, "--help")
+
+    assert (code, said.startswith(f"Usage : citadelle {name}")) == (0, True)
+    assert "invoke" not in said
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("cert", "certs"), ("roll --pendng", "--pending"), ("--verison", "--version")],
+)
+def test_nearest_spelling(citadelle, typed, meant):
+    """A group's default task, a task's option, the program's."""
+    code, said = citadelle(*typed.split())
+
+    assert (code, f"(voulez-vous dire {meant} ?)" in said) == (2, True)
+    assert "« citadelle --list »" in said
+
+
+@pytest.mark.parametrize(
+    ("written", "shown"),
+    [
+        (
+            "« invoke up », puis ./bootstrap invoke db.add",
+            "« citadelle up », puis citadelle db.add",
+        ),
+        ("base « invoke » ou « invoke upper »", "base « invoke » ou « invoke upper »"),
+        ("/srv/invoke up", "/srv/invoke up"),
+    ],
+)
+def test_only_commands_are_renamed(written, shown):
+    """In a table's cells too."""
+    program.call("citadelle", ["up", "db.add"])
+    grid = table("", "")
+    grid.add_row(written)
+    with console.capture() as printed:
+        console.print(written)
+        console.print(grid)
+
+    assert printed.get().count(shown) == 2

@@ -1,0 +1,255 @@
+"""The installed `citadelle`: the current folder is the site, and the checkout is not needed."""
+
+from __future__ import annotations
+
+import io
+import json
+import shutil
+import subprocess
+import sys
+import tarfile
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import pytest
+
+from citadelle import pki
+from citadelle.base import files
+from citadelle.base.workspace import ROOT, Home, version
+from citadelle.deploy import images
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from tests import operator, wheel
+from tests.unit import bundles
+
+# Answers what is asked of an engine before anything starts; AUTHORITY has a cluster there.
+DOCKER = """#!/bin/sh
+echo "$*" >> "$0.log"
+case "$1 $2" in "volume ls") echo "$AUTHORITY" ;; esac
+"""
+
+
+def state(folder):
+    """Return the date of everything below a folder."""
+    return {path: path.stat().st_mtime_ns for path in folder.rglob("*")}
+
+
+@pytest.fixture(scope="module")
+def docker(tmp_path_factory):
+    """The only engine of these tests."""
+    path = tmp_path_factory.mktemp("bin") / "docker"
+    path.write_text(DOCKER)
+    path.chmod(0o755)
+    return path
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory, docker):
+    """The wheel, installed; whatever the tests run, nothing is written beside it."""
+    found = wheel.install(tmp_path_factory.mktemp("wheel"))
+    before = state(found.path)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", f"{docker.parent}:/usr/bin:/bin")
+        patch.setenv("COLUMNS", "200")
+        patch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+        yield found
+    assert state(found.path) == before
+
+
+@pytest.fixture(scope="module")
+def site(installed, tmp_path_factory):
+    """A folder that was empty but for a stranger's tasks.py, after `citadelle certs`."""
+    folder = tmp_path_factory.mktemp("sites") / "2 Hôpital d'Été"
+    folder.mkdir()
+    (folder / "tasks.py").write_text("raise SystemExit('tasks.py du dossier')")
+    installed.succeed(folder, "certs")
+    return Cluster.load(Home(folder))
+
+
+def refusal(done):
+    """Return the message of a clean refusal."""
+    assert (done.returncode, "Traceback" in done.stderr) == (2, False), done.stdout + done.stderr
+    return done.stderr
+
+
+def test_renders_what_the_checkout_renders(installed, site):
+    """Every file of every container."""
+    rendered = installed.succeed(site.home.path, "render")
+
+    assert f"scope: {site.name}" in rendered.replace('"', "")
+    assert site.name.startswith("hopital-d-et-")
+    assert rendered == operator.invoke(site.home, "render").stdout
+
+
+def test_images_are_the_checkouts(installed, site, tmp_path):
+    """The same tag, from the same files with the same modes."""
+    code = """if True:
+        import pathlib, sys
+        from citadelle.base.workspace import home
+        from citadelle.deploy import images
+        from citadelle.model.cluster import Cluster
+        images.copy_sources(pathlib.Path(sys.argv[1]))
+        print(images.tag(Cluster.load(home()).topology))"""
+    tag = installed.succeed(site.home.path, "-c", code, tmp_path / "wheel", program="python")
+    images.copy_sources(tmp_path / "checkout")
+    theirs, ours = (
+        {path.relative_to(top): path.stat().st_mode & 0o777 for path in top.rglob("*")}
+        for top in (tmp_path / "wheel", tmp_path / "checkout")
+    )
+
+    assert tag.strip() == images.tag(site.topology, "")
+    assert theirs == ours
+    assert (theirs[Path("pod/hold")], theirs[Path("pod/cancels.py")]) == (0o755, 0o644)
+
+
+def test_messages_name_the_installed_command(installed, tmp_path):
+    """In the wrong folder, where nothing is left."""
+    said = refusal(installed.run(tmp_path, "up"))
+
+    assert f"{tmp_path}/.env absent" in said
+    assert "« citadelle env »" in said
+    assert [*tmp_path.iterdir()] == []
+
+
+def test_home_variable_wins(installed, site, tmp_path):
+    """For reports too."""
+    home = {"CITADELLE_HOME": str(site.home.path)}
+    code = "from citadelle.base.pages import REPORTS; print(REPORTS)"
+    reports = installed.succeed(tmp_path, "-c", code, program="python", **home)
+
+    assert "server" in installed.succeed(tmp_path, "certs.list", **home)
+    assert reports.strip() == str(site.home.path / "reports")
+    assert [*tmp_path.iterdir()] == []
+
+
+def test_version(installed, tmp_path):
+    """The project's, not Invoke's."""
+    assert installed.succeed(tmp_path, "--version") == f"citadelle {version()}\n"
+
+
+def test_completion_in_bash(installed, tmp_path):
+    """The printed script, asked as bash asks it."""
+    script = """source <(citadelle --print-completion-script bash)
+        COMP_WORDS=(citadelle status --js); _complete_citadelle citadelle --js; echo $COMPREPLY"""
+    path = {"PATH": f"{installed.path}/bin:/usr/bin:/bin"}
+
+    assert subprocess.check_output(["bash", "-c", script], cwd=tmp_path, env=path) == b"--json\n"
+
+
+def test_second_folder_is_another_cluster(installed, site, tmp_path):
+    """Even with the same folder name, and the first cluster stopped."""
+    folder = tmp_path / site.home.path.name
+    folder.mkdir()
+    code = """if True:
+        from citadelle.clients import engine
+        from citadelle.commands.__main__ import main
+        engine.names = lambda kind, **labels: ["a volume of the first"]
+        main()"""
+    installed.succeed(folder, "-c", code, "env", program="python")
+    second, usual = Cluster.load(Home(folder)), env.defaults()
+    published = ",".join(v for name, v in usual.items() if name.endswith("_PUBLISHED_PORTS"))
+
+    assert second.name != site.name
+    assert not second.settings.subnet.overlaps(IPv4Network(usual["SUBNET"]))
+    assert {str(one.port) for one in second.topology.endpoints}.isdisjoint(published.split(","))
+
+
+def test_copied_env_does_not_reach_the_first_cluster(installed, site, docker, tmp_path):
+    """`restart` goes by the containers' names."""
+    for file in (site.home.env_file, site.home.machines):
+        shutil.copy(file, tmp_path)
+    first = {"AUTHORITY": pki.fingerprint(site.home)}
+    said = refusal(installed.run(tmp_path, "restart", "--node=pg1", **first))
+
+    assert f"« {site.name} » existe déjà" in said
+    assert "restart" not in docker.with_suffix(".log").read_text()
+    assert "server" in installed.succeed(site.home.path, "certs.list", **first)
+
+
+def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_path):
+    """A copy has the same authority: `destroy` would remove the first folder's data."""
+    first, copy = tmp_path / "prod", tmp_path / "essai"
+    shutil.copytree(site.home.path, first)
+    Home(first).location.unlink()
+    installed.succeed(first, "certs.list")
+    shutil.copytree(first, copy)
+
+    assert f"copie de {first}" in refusal(installed.run(copy, "destroy", "--yes"))
+
+    installed.succeed(first.rename(tmp_path / "production"), "certs.list")
+
+
+def test_site_accepts_its_own_deviations(installed, tmp_path):
+    """Beside the project's, or in their place."""
+    entry = {"justification": "ici", "relu_par": "RSSI"}
+    lines = [
+        f"- {{controle: {name}, le: 2026-01-01, revoir_avant: 2099-01-01, {json.dumps(entry)[1:]}"
+        for name in ("LI-04", "XX-01")
+    ]
+    files.replace(tmp_path / "config/audit/ecarts.yml", "\n".join(lines).encode())
+    code = """if True:
+        from citadelle.prove.audit.deviations import accepted
+        print(*(accepted()[name].reviewer for name in ("LI-04", "XX-01", "LI-05")), sep=",")"""
+
+    said = installed.succeed(tmp_path, "-c", code, program="python")
+
+    assert said == "RSSI,RSSI,responsable du projet\n"
+
+
+@pytest.fixture(scope="module")
+def bundle(installed, site):
+    """A bundle of the project alone: the other parts need an engine."""
+    installed.succeed(site.home.path, "airgap.export", "--only=repository")
+    (folder,) = (site.home.path / "dist").iterdir()
+    return folder
+
+
+def test_bundle_verifies(bundle, site):
+    """With the site's key."""
+    key = site.home.signing_key.with_suffix(".pub")
+    argv = [sys.executable, "-I", bundle / "airgap-verify", f"--cle={key}"]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_bundle_holds_the_repository(bundle):
+    """What git has, with its modes, and nothing that the checkout's operator or Python made."""
+    content = io.BytesIO((bundle / "repository" / "citadelle.tar").read_bytes())
+    with tarfile.open(fileobj=content) as tar:
+        held = {one.name: (tar.extractfile(one).read(), one.mode) for one in tar}
+    tracked = ["bootstrap", ".env.example", "tasks.py", "tests/conftest.py", "docker/pod/hold"]
+    if (ROOT / ".git").exists():
+        tracked = subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines()
+    private = {".env", "machines.yml", ".venv", ".git", "build", "reports", "dist", "__pycache__"}
+
+    assert [name for name in tracked if name not in held] == []
+    assert [n for n in held if held[n] != ((ROOT / n).read_bytes(), files.mode(ROOT / n))] == []
+    assert [name for name in held if private & {*name.split("/")}] == []
+
+
+def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
+    """By the real airgap-install, beside other parts that are made up; the result runs."""
+    whole = bundles.make(tmp_path / "bundle")
+    whole.put("repository/citadelle.tar", (bundle / "repository" / "citadelle.tar").read_bytes())
+    whole.sign()
+    target = tmp_path / "citadelle"
+    done = whole.install(target, docker=bundles.fake_docker(tmp_path))
+    assert done.returncode == 0, done.stdout + done.stderr
+
+    variables = operator.environment(site.home)
+    rendered = subprocess.check_output(operator.argv("render"), cwd=target, env=variables)
+
+    assert site.name.encode() in rendered
+    assert files.mode(target / "bootstrap") == 0o755
+
+
+def test_changed_installation_is_not_exported(installed, site, tmp_path):
+    """As a checkout that differs from its commit."""
+    shutil.copytree(installed.package.parent, tmp_path / "lib")
+    (tmp_path / "lib/citadelle/_project/bootstrap").write_text("autre chose")
+    argv = ("airgap.export", "--only=repository", f"--to={tmp_path / 'dist'}")
+    done = installed.run(site.home.path, *argv, PYTHONPATH=str(tmp_path / "lib"))
+
+    assert "bootstrap a changé depuis l'installation" in refusal(done)
+    assert not (tmp_path / "dist").exists()

@@ -17,7 +17,7 @@ from citadelle.base.workspace import ROOT
 # A task of the root, or a whole group of tasks.py; tests/unit/commands/test_usage.py wants all.
 JOBS = {
     "Installer et démarrer": "env certs machines flows tune build up start down destroy",
-    "Surveiller": "status doctor logs trace watch",
+    "Surveiller": "status top doctor logs trace pgbadger watch",
     "Bases et rôles": "db psql",
     "Modifier et mettre à jour": "plan render switchover roll restart update upgrade rotate",
     "Sauvegarder et restaurer (PITR)": "backup restore vault",

@@ -22,8 +22,8 @@
 
 - controle: LI-05
   justification: >-
-    Un conteneur n'a pas /dev/watchdog. Si Patroni est figé, seule l'expiration du bail agit. Sur de
-    vraies machines : softdog et « mode: required ».
+    Un conteneur n'a pas /dev/watchdog. Si Patroni est figé, le réplica synchrone est promu et
+    l'ancien primaire n'acquitte plus aucun commit ; il peut encore servir des lectures.
   relu_par: responsable du projet
   le: 2026-11-22
   revoir_avant: 2027-11-22

@@ -354,8 +354,8 @@ postgresql:
 
 # --- Chien de garde ----------------------------------------------------------------------
 watchdog:
-  # Un conteneur n'a pas /dev/watchdog. Sur une vraie machine : « required » avec softdog, la
-  # seule garantie quand Patroni lui-même est figé.
+  # Le conteneur n'a pas /dev/watchdog, même sur un vrai serveur. Si Patroni est figé, le réplica
+  # synchrone est promu, et l'ancien primaire n'acquitte plus aucun commit (docs/succession.md).
   mode: "off"
 
 # --- Rôle de ce nœud ---------------------------------------------------------------------

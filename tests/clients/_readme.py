@@ -1,4 +1,4 @@
-"""How the README tells an application to connect, aimed at the servers of a test."""
+"""How docs/connexion.md tells an application to connect, aimed at the servers of a test."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from citadelle.model.topology import Topology
 from tests.clients import _plain
 
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# Where the README's text leads: the pooler, with the values of .env.example.
+# Where the page's text leads: the pooler, with the values of .env.example.
 PORTS = ("6432", "6442")
 
 
 def shown(what: str) -> str:
-    """Return the README's only block in a language, or the only line of code that begins so."""
-    blocks = BLOCK.findall((ROOT / "README.md").read_text(encoding="utf-8"))
+    """Return the page's only block in a language, or the only line of code that begins so."""
+    blocks = BLOCK.findall((ROOT / "docs" / "connexion.md").read_text(encoding="utf-8"))
     lines = [line for _, block in blocks for line in block.splitlines()]
     found = [block for language, block in blocks if language == what]
     [only] = found or [line for line in lines if line.startswith(what)]
@@ -44,7 +44,7 @@ def plain(server: _plain.Plain) -> Place:
 
 
 def aimed(text: str, cluster: Cluster, place: Place, ca: str) -> str:
-    """Return the README's text with this cluster's names, and this entrance's ports."""
+    """Return the page's text with this cluster's names, and this entrance's ports."""
     s = cluster.settings
     values = {
         **dict(zip(PORTS, map(str, place.ports), strict=True)),

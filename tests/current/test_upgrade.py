@@ -97,7 +97,7 @@ def test_version_changes_under_load(
     arena: Cluster, filled: tuple[object, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Clients of the poolers wait; all that there was is there, and can be restored."""
-    # As long as the poolers hold them (docs/exploitation.md), and no longer.
+    # As long as the poolers hold them (docs/mises-a-jour.md), and no longer.
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
     with served(arena, STAY_SECONDS) as (writers, readers):
         older(arena)

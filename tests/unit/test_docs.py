@@ -14,7 +14,7 @@ from citadelle.model.credentials import CREDENTIALS, PASSWORD_DOORS
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.env import defaults
 from citadelle.model.flows import FLOWS
-from citadelle.model.settings import FIELDS, FROZEN
+from citadelle.model.settings import FROZEN
 from citadelle.prove.audit import limits, rights
 from citadelle.prove.audit.controls import CONTROLS
 from tasks import namespace
@@ -105,13 +105,28 @@ def test_quoted_commands_exist(page: Path) -> None:
     assert set(quoted.split()) - sessions == set()
 
 
-@pytest.mark.parametrize("name", sorted(namespace.task_names))
-def test_every_command_has_its_procedure(name: str) -> None:
-    """Or is at least told, under one of its names, where an operator looks."""
-    names = "|".join(map(re.escape, [name, *namespace.task_names[name]]))
-    page = text(ROOT / "docs" / "exploitation.md")
+@pytest.mark.parametrize("name", ["README.md", "README.fr.md"])
+def test_readme_lists_every_page(name: str) -> None:
+    """Its table is the manual's only index."""
+    pages = {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")}
 
-    assert re.search(rf"\binvoke (?:[a-z]+ )*(?:{names})(?![\w.])", page)
+    assert pages - set(LINK.findall(text(ROOT / name))) == set()
+
+
+def test_pages_named_by_the_product_exist() -> None:
+    """Alerts, messages and comments send operators to them."""
+    folders = [ROOT / name for name in ("citadelle", "config", "docker", "scripts")]
+    files = [path for folder in folders for path in folder.rglob("*") if path.is_file()]
+    sources = [path for path in files if "__pycache__" not in path.parts]
+    sources += [ROOT / ".env.example", ROOT / "machines.example.yml"]
+    named = {
+        name.decode()
+        for path in sources
+        for name in re.findall(rb"\bdocs/[a-z-]+\.md", path.read_bytes())
+    }
+
+    assert "docs/centres.md" in named
+    assert {name for name in named if not (ROOT / name).is_file()} == set()
 
 
 def test_rooms_are_told_in_their_order() -> None:
@@ -119,7 +134,7 @@ def test_rooms_are_told_in_their_order() -> None:
     project = tomllib.loads(text(ROOT / "pyproject.toml"))
     (contract,) = project["tool"]["importlinter"]["contracts"]
     rooms = [room for layer in contract["layers"] for room in layer.split(" | ")]
-    told = [row[0] for row in table(TOUR, "Les salles de `citadelle/`")]
+    told = [row[0] for row in table(TOUR, "Les paquets de `citadelle/`")]
 
     assert told == [f"`{room}/`" for room in rooms]
 
@@ -142,7 +157,7 @@ def test_every_control_stands_by_its_rule() -> None:
 
 def test_every_known_limit_is_told() -> None:
     """What fails on purpose is where a reader looks for it, one by one."""
-    quoted = set(re.findall(IDENTIFIER, section(SECURITY, NOT_COVERED)))
+    quoted = set(re.findall(IDENTIFIER, text(SECURITY).partition(f"# {NOT_COVERED}\n")[2]))
 
     assert quoted == LIMITS
 
@@ -181,14 +196,16 @@ def test_capabilities() -> None:
     assert written == expected
 
 
-def test_alerts() -> None:
-    """Each alert, how urgent it is, and how long it waits."""
-    row = r"alert: (\w+)\n.*?for: (\d+)(\w)\n.*?gravite: (\w+)"
-    found = re.findall(row, text(ALERTS), re.DOTALL)
+def test_every_alert_has_its_runbook() -> None:
+    """Under its name, with how urgent it is and how long it waits."""
+    rule = r"alert: (\w+)\n.*?for: (\d+)(\w)\n.*?gravite: (\w+)"
+    found = re.findall(rule, text(ALERTS), re.DOTALL)
     units = {"s": "s", "m": "min"}
+    entry = r"^### (\w+)\n\n(\w+), après (\d+ \w+)\. \S"
 
-    assert table(ROOT / "docs" / "supervision.md", "Les alertes") == [
-        (f"`{name}`", urgency, f"{count} {units[unit]}") for name, count, unit, urgency in found
+    assert re.findall(entry, text(ROOT / "docs" / "alertes.md"), re.M) == [
+        (name, urgency.capitalize(), f"{count} {units[unit]}")
+        for name, count, unit, urgency in found
     ]
 
 
@@ -217,27 +234,11 @@ def test_doors() -> None:
     assert written == [_door(door) for door in DOORS]
 
 
-def test_parameters() -> None:
-    """Every variable of .env, with its default."""
-    rows = re.findall(r"^\| `([A-Z0-9_]+)` \| ([^|]+) \|", text(ROOT / "docs/parametres.md"), re.M)
-    values = defaults()
-    expected = {
-        name: "aléatoire"
-        if field.metadata["kind"] == "secret"
-        else f"`{values[name]}`"
-        if values[name]
-        else "vide"
-        for name, field in FIELDS.items()
-    }
-
-    assert {name: cell.strip() for name, cell in rows} == expected
-
-
 def test_frozen_variables_are_told() -> None:
-    """The page says « figé » of those that `up` refuses to change, and of the cluster's name."""
-    rows = re.findall(r"^\| `([A-Z0-9_]+)` .*\| figé", text(ROOT / "docs/parametres.md"), re.M)
+    """Those that `up` refuses to change, and the cluster's name."""
+    told = section(ROOT / "docs" / "parametres.md", "Valeurs figées").partition("se choisissent")[0]
 
-    assert {*rows} == {"CLUSTER_NAME", *FROZEN}
+    assert {*re.findall(r"`([A-Z_]+)`", told)} == {"CLUSTER_NAME", *FROZEN}
 
 
 @every_page

@@ -15,7 +15,7 @@ from citadelle.prove.stress.run import running
 # cluster.
 THREADS = 4
 PAUSE_SECONDS = 0.02
-# As docs/exploitation.md asks of an application's pool: it leaves a pooler by itself, within the
+# As docs/changements.md asks of an application's pool: it leaves a pooler by itself, within the
 # DRAIN_SECONDS of a roll.
 LIFETIME_SECONDS = 20.0
 # « In-flight only »: each client has one request on its way when the fault strikes.

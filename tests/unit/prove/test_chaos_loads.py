@@ -32,7 +32,7 @@ def test_loads_that_do_not_write_yet(
 
 
 def test_pooled_clients_leave_within_a_drain() -> None:
-    """What docs/exploitation.md asks of applications that must see no error during a roll."""
+    """What docs/changements.md asks of applications that must see no error during a roll."""
     assert loads.LIFETIME_SECONDS < node_restart.DRAIN_SECONDS
 
 

@@ -132,6 +132,12 @@ def current(session: nox.Session) -> None:
 
 
 @nox.session(default=False, tags=["cluster"])
+def databases(session: nox.Session) -> None:
+    """databases.yml, sur un cluster à part : rôles, extensions, cinquante bases, CDC, copies."""
+    _layer(session, "databases")
+
+
+@nox.session(default=False, tags=["cluster"])
 def busy(session: nox.Session) -> None:
     """Sous charge mixte, sur un cluster à part : failover, roll, PITR, perte d'un centre."""
     _layer(session, "busy", "-m", "not slow", "--durations=8")

@@ -44,7 +44,7 @@ def prepare(
     """
     place = home(purpose)
     remove(place)
-    for file in (place.env_file, place.machines):
+    for file in (place.env_file, place.machines, place.databases):
         file.unlink(missing_ok=True)
     env.create(place, overrides(purpose) | variables)
     env.place(place, places or {})

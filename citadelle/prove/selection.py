@@ -17,7 +17,7 @@ LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
 # They leave the cluster as it is.
 HARMLESS = (*LAYERS, "clients", "watch", "security")
 # They share it if it was made for the tests; in the complete run, each starts from a new one.
-DISRUPTIVE = ("chaos", "busy", "multidc", "backup", "current")
+DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current")
 # They bring up their own, once the shared one is gone.
 APART = ("attacks", "lifecycle", "compat", "machines", "airgap_rpms", "airgap")
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
@@ -30,7 +30,7 @@ SHORT: Markers = {
     **dict.fromkeys(("clients", "watch", "security", "chaos"), ESSENTIAL),
 }
 LEVELS: Mapping[str, Markers] = {
-    CI: {**SHORT, "busy": None, "backup": ESSENTIAL, "airgap": ESSENTIAL},
+    CI: {**SHORT, "busy": None, **dict.fromkeys(("databases", "backup", "airgap"), ESSENTIAL)},
     # These two sessions are the two halves of one folder.
     COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
 }

@@ -1,0 +1,77 @@
+"""An operator who edits databases.yml, and the applications that then connect."""
+
+import psycopg
+
+from citadelle.clients import connect, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts, declared
+from citadelle.model import env, quoting
+from citadelle.model.cluster import Cluster
+from tests.operator import invoke
+
+SUFFIXES = {"pooled": "", "pooled_ro": "_ro", "pooled_session": "_session"}
+
+
+class Site:
+    """``cluster`` is what the files last described."""
+
+    def __init__(self, home):
+        self.home, self.cluster, self.passwords = home, Cluster.load(home), {}
+        self.before = declared.look(self.cluster.topology, self.leader)
+
+    @property
+    def leader(self):
+        """The primary of this moment."""
+        return Patroni(self.cluster).require_leader()
+
+    def task(self, *words, code=0, stdin=""):
+        """Run one, and return all that it printed, on one line."""
+        done = invoke(self.home, *words, stdin=stdin, seconds=1800)
+        print(done.stdout, done.stderr)
+        assert done.returncode == code, done.stdout + done.stderr
+        assert "Traceback" not in done.stderr
+        return " ".join((done.stdout + done.stderr).split())
+
+    def write(self, text):
+        """Replace the file."""
+        self.home.databases.write_text(text, encoding="utf-8")
+
+    def apply(self, text):
+        """Replace the file, and run `up`."""
+        self.write(text)
+        said = self.task("up")
+        self.cluster = Cluster.load(self.home)
+        return said
+
+    def sql(self, text, database="postgres"):
+        """As the superuser."""
+        return postgres.run_sql(self.cluster.topology, self.leader, text, database=database).strip()
+
+    def parameters(self, database, role, service="rw"):
+        """Those of libpq; a role gets its password at its first use."""
+        if role not in self.passwords:
+            self.passwords[role] = env.draw()
+            accounts.give_password(self.cluster.topology, self.leader, role, self.passwords[role])
+        name = quoting.entry(database, SUFFIXES[service]) if service in SUFFIXES else database
+        account = {"dbname": name, "user": role, "password": self.passwords[role]}
+        return connect.parameters(self.cluster, service) | account | {"client_encoding": "UTF8"}
+
+    def run(self, database, role, text, service="rw"):
+        """Return the rows of a statement, if it has some."""
+        with psycopg.connect(
+            **self.parameters(database, role, service), autocommit=True
+        ) as session:
+            cursor = session.execute(text)
+            return cursor.fetchall() if cursor.description else None
+
+    def clear(self):
+        """Leave the cluster as it was found."""
+        self.apply("")
+        self.home.databases.unlink()
+        now = declared.look(self.cluster.topology, self.leader)
+        for name in now.databases.keys() - self.before.databases.keys():
+            self.sql(f"DROP DATABASE {quoting.identifier(name)} WITH (FORCE);")
+        roles = ", ".join(map(quoting.identifier, now.roles.keys() - self.before.roles.keys()))
+        if roles:
+            self.sql(f"DROP OWNED BY {roles}; DROP ROLE {roles};")
+        self.task("up")

@@ -1,0 +1,79 @@
+"""Fifty databases with default settings: their pools follow the demand."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import psycopg
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import pgbouncer
+
+NAMES = [f"Base-{number:02}" for number in range(49)]
+SECONDS = 120
+
+
+@pytest.fixture(scope="module", autouse=True)
+def applied(site):
+    """One owner, so that one password is given."""
+    site.apply("databases:\n" + "".join(f"  {name}: {{owner: tous}}\n" for name in NAMES))
+
+
+@contextmanager
+def working(site, clients, order):
+    """Have so many clients of each database repeat a statement; none may get an error."""
+    stop, rounds = threading.Event(), dict.fromkeys(clients, 0)
+    places = {name: site.parameters(name, "tous", "pooled") for name in clients}
+
+    def client(name):
+        with psycopg.connect(**places[name] | {"connect_timeout": SECONDS}, autocommit=True) as one:
+            while not stop.is_set():
+                one.execute(order)
+                rounds[name] += 1
+
+    with ThreadPoolExecutor(sum(clients.values())) as pool:
+        running = []
+        try:
+            for name, count in clients.items():
+                running += [pool.submit(client, name) for _ in range(count)]
+                wait_until(
+                    lambda name=name: None if rounds[name] else "rien", name, SECONDS, poll=0.02
+                )
+            yield rounds
+        finally:
+            stop.set()
+        for one in running:
+            one.result()
+
+
+def held(site):
+    """Return the connections to PostgreSQL of each database, at the pooler that clients use."""
+    with pgbouncer.opened(site.cluster, site.cluster.pgbouncer[0]) as console:
+        rows = pgbouncer.pools(console)
+    return {
+        r["database"]: int(r["sv_active"]) + int(r["sv_idle"]) for r in rows if r["user"] == "tous"
+    }
+
+
+def until(site, condition):
+    """Wait until the connections are so."""
+    wait_until(lambda: None if condition(now := held(site)) else str(now), "Pools", SECONDS)
+
+
+def test_busy_one_takes_what_is_left_and_starves_nobody(site):
+    with working(site, {NAMES[0]: 60}, "SELECT pg_sleep(0.5)"):
+        until(site, lambda now: now[NAMES[0]] == site.cluster.settings.pool_ceiling)
+        for name in NAMES[1:]:
+            assert site.run(name, "tous", "SELECT 1", "pooled") == [(1,)]
+        with working(site, {NAMES[1]: 60, NAMES[2]: 60}, "SELECT pg_sleep(0.5)"):
+            until(site, lambda now: all(12 <= now[name] <= 17 for name in NAMES[:3]))
+
+
+def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
+    with working(site, dict.fromkeys(NAMES, 6), "SELECT pg_sleep(0.3)") as rounds:
+        until(site, lambda now: max(now.values()) <= 4)
+        assert site.run(NAMES[0], "tous", "SELECT 1") == [(1,)]
+        site.task("switchover")
+        before = dict(rounds)
+        until(site, lambda _: all(rounds[name] > before[name] for name in NAMES))

@@ -1,0 +1,40 @@
+"""How a pooler shares its connections (docker/pgbouncer/pools.py)."""
+
+import importlib.util
+import random
+import sys
+
+from citadelle.base.workspace import ROOT
+
+spec = importlib.util.spec_from_file_location("shared_pools", ROOT / "docker/pgbouncer/pools.py")
+pools = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(pools)
+SIZES = (2, 30, 40)
+IDLE = [pools.Pool(f"b{n}", 1, 0) for n in range(49)]
+
+
+def test_busy_database_gets_what_idle_ones_leave():
+    said = pools.orders([[*IDLE, pools.Pool("occupée", 2, 100)], []], *SIZES)
+
+    assert said == ["SET default_pool_size = 30", "SET server_idle_timeout = 600"]
+
+
+def test_first_busy_database_makes_room_for_the_next():
+    busy = [pools.Pool('a"b', 30, 50), pools.Pool("c", 20, 50)]
+
+    assert pools.orders([[*IDLE, *busy], []], *SIZES) == [
+        "SET default_pool_size = 20",
+        "SET server_idle_timeout = 1",
+        'RECONNECT "a""b"',
+    ]
+
+
+def test_level_is_the_largest_that_fits():
+    draw = random.Random(31)
+    for _ in range(300):
+        asked = [draw.choice((0, 1, draw.randrange(100))) for _ in range(draw.randrange(60))]
+        size = pools.level([pools.Pool("b", 0, one) for one in asked], *SIZES)
+        beyond_first = [sum(min(one, n) - 1 for one in asked if one) for n in (size, size + 1)]
+
+        assert size == 2 or beyond_first[0] < 40
+        assert size == 30 or beyond_first[1] >= 40

@@ -1,0 +1,139 @@
+"""databases.yml as people type it: what it means, what is refused and where, and its edits."""
+
+import random
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, Home
+from citadelle.model import catalog_edit, catalog_file, pools, quoting
+from citadelle.model.catalog import Access, Profile
+from tests.unit import factory
+
+EXAMPLE = (ROOT / "databases.example.yml").read_text(encoding="utf-8")
+ODD = ["DPI-Prod", "no", "2024", 'l\'été "24"', "a: b #c", "all", "x\\y", "é" * 31, "[z]", "null"]
+
+
+def catalog(text, **variables):
+    return factory.topology(databases=text, **variables).settings.catalog
+
+
+def test_example_means_what_it_says():
+    found = catalog(EXAMPLE)
+    marie = next(role for role in found.roles if role.name == "marie.dupont")
+
+    assert [one.name for one in found.databases] == ["app", "DPI-Prod"]
+    assert found.profiles(marie) == {"DPI-Prod": Profile.WRITE}
+    assert Access("DPI-Prod", ("marie.dupont",), ("10.20.0.0/16",)) in found.accesses()
+    assert Access("DPI-Prod", ("dpi", "dpi_bis", "dpi_lecture", "cdc")) in found.accesses()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "databases:\n  a:\n    locale: fr_FR.UTF-8\n    encoding: utf-8\n    extensions: pgvector, cube",
+        "Databases:\n- a:\n    Locale: « fr-FR »\n    encoding: UTF8\n    extensions: [vector, cube]",
+        "databases: {a: {locale: fr-fr, encoding: unicode, pool-size: , extensions: {vector, cube}}}",
+    ],
+)
+def test_spellings_are_one_database(text):
+    plain = "databases: {a: {locale: fr-FR, encoding: UTF8, extensions: [vector, cube]}}"
+
+    assert catalog_file.parse(text) == catalog_file.parse(plain)
+
+
+@pytest.mark.parametrize("text", ["", "# rien\n", "databases:\n", "---\nroles: {}\n"])
+def test_nothing_declared_is_the_cluster_of_env(text):
+    assert [one.name for one in catalog(text, EXTRA_DATABASES="b").databases] == ["app", "b"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "said"),
+    [
+        ("databases:|  a:|    extension: [cube]", "ligne 3 : clé inconnue extension (voulez"),
+        ("databases:|  a:|  a:", "ligne 3 : a est défini deux fois"),
+        ("databases:|\ta:", "ligne 2 : YAML illisible (tabulation"),
+        ("databases:|  a:|    owner: [x, y]", "ligne 3 : une seule valeur"),
+        ("databases:|  a:|    encoding: klingon", "ligne 3 : encodage"),
+        ("databases:|  a:|    settings:|      synchronous_commit: off", "ligne 4 : « synchronous"),
+        ("databases:|  a:|    settings: {pgaudit.log: none}", "ligne 3 : « pgaudit.log »"),
+        ("databases:|  a:|    extensions:|    - postgis", "ligne 4 : postgis demande, dans .env"),
+        ("databases:|  a:|    slots: {s: {}}", "ligne 3 : s : « role » manque"),
+        ("databases:|  a:|    slots: {pg2: {role: r}}", "ligne 3 : « pg2 » refusé"),
+        ("databases:|  postgres:", "ligne 2 : « postgres » est réservé"),
+        ("databases:|  app_ro:", "ligne 2 : « app_ro » désigne déjà"),
+        ("databases:|  app: {owner: autre}", "ligne 2 : « app » est à APP_USER"),
+        ("databases:|  a: {owner: replicator}", "ligne 2 : le rôle « replicator » est réservé"),
+        (f"databases:|  {'é' * 32}:", "63 octets"),
+        ("roles:|  r:|    password: hunter2", "ligne 3 : aucun secret"),
+        ("roles:|  r:|    groups: [pg_read_server_files]", "ligne 2 : « pg_read_server_files »"),
+        ("roles:|  r:|    groups: [postgres]", "ligne 2 : le rôle « postgres » est réservé"),
+        ("roles:|  r: {databases: {absente: ro}}", "ligne 2 : r : la base « absente »"),
+        ("roles:|  +a: {groups: b}|  +b: {groups: a}", "ligne 2 : « a » est son propre membre"),
+        ("roles:|  r:|    networks:|    - 10.0.0.0/8|    - 10.1.2.3/8", "ligne 5 : « 10.1.2.3/8 »"),
+        ("roles:|  r: {expires: 31/02/2027}", "ligne 2 : « 31/02/2027 » n'est pas une date"),
+        ("roles:|  app_bis:", "ligne 2 : « app_bis » est le nom d'un autre compte"),
+    ],
+)
+def test_refusal_names_its_line(lines, said):
+    with pytest.raises(CitadelleError) as refused:
+        catalog(lines.replace("|", "\n"))
+
+    assert said in str(refused.value)
+    assert str(refused.value).startswith("databases.yml, ligne")
+    assert "hunter2" not in str(refused.value)
+
+
+def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
+    usual = {"PG_MAX_CONNECTIONS": "300", "PGBOUNCER_POOL_SIZE": "40", "PGBOUNCER_SESSIONS": "10"}
+
+    def declared(count):
+        return catalog(f"databases: [{', '.join(f'b{n}' for n in range(count))}]", **usual)
+
+    assert len(declared(50).databases) == 51
+    with pytest.raises(CitadelleError, match="portez PG_MAX_CONNECTIONS à 438"):
+        declared(100)
+
+
+def test_long_names_have_distinct_entries_at_the_poolers():
+    text = f"databases: [{'a' * 62}1, {'a' * 62}2]"
+    names = [one.name for one in pools.entries(factory.topology(databases=text).settings)]
+
+    assert len({*names}) == 9
+    assert max(len(name.encode()) for name in names) == quoting.NAME_BYTES
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "databases: {}\n",
+        "roles:\n  r:\n",
+        "databases:\n    une:   # la première\n    deux: {locale: C}\n\n# Les gens.\nroles:\n  r:",
+        EXAMPLE.replace("DPI-Prod", "dpi"),
+    ],
+    ids=range(5),
+)
+def test_added_then_removed_leaves_every_line(tmp_path, text):
+    home, draw = Home(tmp_path), random.Random(31)
+    home.databases.write_text(text, encoding="utf-8")
+    cluster = factory.cluster(home, databases=text)
+    for number, name in enumerate(ODD):
+        cluster = catalog_edit.add(cluster, name, {"owner": f"r{number}", "extensions": ["cube"]})
+    assert [one.name for one in catalog_file.load(home.databases).databases][-len(ODD) :] == ODD
+
+    for name in draw.sample(ODD, len(ODD)):
+        cluster = catalog_edit.remove(cluster, name)
+
+    left = home.databases.read_text(encoding="utf-8")
+    assert catalog_file.parse(left) == catalog_file.parse(text)
+    assert {*text.replace("databases: {}", "").strip().splitlines()} <= {*left.splitlines()}
+
+
+def test_database_that_a_role_names_stays_in_the_file(tmp_path):
+    home = Home(tmp_path)
+    home.databases.write_text(EXAMPLE, encoding="utf-8")
+
+    with pytest.raises(CitadelleError, match="corrigez d'abord"):
+        catalog_edit.remove(factory.cluster(home, databases=EXAMPLE), "DPI-Prod")
+    assert home.databases.read_text(encoding="utf-8") == EXAMPLE

@@ -73,7 +73,8 @@ def test_any_name_by_every_entrance(site, service):
 def test_locale_settings_and_extensions(site):
     """Without a schema's name, and as Synapse wants it."""
     asked = "SELECT datcollate, datctype FROM pg_database WHERE datname = current_database()"
-    near = "SELECT vector_norm(v), similarity(nom, 'Durand'), current_setting('work_mem') FROM patients"
+    near = "SELECT vector_norm(v), similarity(nom, 'Durand'), current_setting('work_mem') "
+    near += "FROM patients"
 
     assert site.run("synapse", "synapse", asked, "pooled") == [("C", "C")]
     assert site.run("DPI-Prod", "dpi", near, "pooled") == [(5.0, 1.0, "32MB")]

@@ -62,6 +62,7 @@ def until(site, condition):
 
 
 def test_busy_one_takes_what_is_left_and_starves_nobody(site):
+    """Then it makes room for two more that are as busy."""
     with working(site, {NAMES[0]: 60}, "SELECT pg_sleep(0.5)"):
         until(site, lambda now: now[NAMES[0]] == site.cluster.settings.pool_ceiling)
         for name in NAMES[1:]:
@@ -71,6 +72,7 @@ def test_busy_one_takes_what_is_left_and_starves_nobody(site):
 
 
 def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
+    """294 clients, of whom none gets an error."""
     with working(site, dict.fromkeys(NAMES, 6), "SELECT pg_sleep(0.3)") as rounds:
         until(site, lambda now: max(now.values()) <= 4)
         assert site.run(NAMES[0], "tous", "SELECT 1") == [(1,)]

@@ -43,17 +43,19 @@ def other(site):
 
 
 def until(condition, what):
+    """Wait until it is true."""
     wait_until(lambda: None if condition() else "non", what, SECONDS)
 
 
 def test_foreign_server(site, other):
+    """Read by the owner alone, who cannot point it elsewhere."""
     other.sql("CREATE TABLE lits AS SELECT 7 AS n;")
     other.sql("CREATE ROLE citadelle LOGIN PASSWORD 'essai'; GRANT SELECT ON lits TO citadelle;")
     site.run(
         "registre",
         "registre",
         "CREATE USER MAPPING FOR CURRENT_USER SERVER ancien OPTIONS (user 'citadelle', "
-        "password 'essai'); IMPORT FOREIGN SCHEMA public LIMIT TO (lits) FROM SERVER ancien INTO public",
+        "password 'essai'); CREATE FOREIGN TABLE lits (n int) SERVER ancien",
     )
 
     assert site.run("registre", "registre", "TABLE lits", "pooled") == [(7,)]
@@ -105,6 +107,7 @@ def consume(site, other):
 
 
 def test_consumers_miss_no_row(site, other):
+    """Nor have they one that the new primary lacks."""
     site.run("registre", "registre", TABLE)
     consumers = consume(site, other)
 
@@ -147,6 +150,7 @@ def test_consumers_miss_no_row(site, other):
 
 
 def test_slot_that_is_gone_is_reported_and_not_made_anew(site, other):
+    """A new one would hide what its consumer has missed."""
     assert "arrêtez-le" in site.task("db.slot", "abonne", "--drop", code=2)
     other.sql("DROP SUBSCRIPTION abonne;")
 

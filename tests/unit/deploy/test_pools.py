@@ -14,12 +14,14 @@ IDLE = [pools.Pool(f"b{n}", 1, 0) for n in range(49)]
 
 
 def test_busy_database_gets_what_idle_ones_leave():
+    """Their first connections are their own."""
     said = pools.orders([[*IDLE, pools.Pool("occupée", 2, 100)], []], *SIZES)
 
     assert said == ["SET default_pool_size = 30", "SET server_idle_timeout = 600"]
 
 
 def test_first_busy_database_makes_room_for_the_next():
+    """Its clients never let a connection rest."""
     busy = [pools.Pool('a"b', 30, 50), pools.Pool("c", 20, 50)]
 
     assert pools.orders([[*IDLE, *busy], []], *SIZES) == [
@@ -30,7 +32,8 @@ def test_first_busy_database_makes_room_for_the_next():
 
 
 def test_level_is_the_largest_that_fits():
-    draw = random.Random(31)
+    """Over seeded demands."""
+    draw = random.Random(31)  # noqa: S311  # seeded
     for _ in range(300):
         asked = [draw.choice((0, 1, draw.randrange(100))) for _ in range(draw.randrange(60))]
         size = pools.level([pools.Pool("b", 0, one) for one in asked], *SIZES)

@@ -15,10 +15,12 @@ ODD = ["DPI-Prod", "no", "2024", 'l\'été "24"', "a: b #c", "all", "x\\y", "é"
 
 
 def catalog(text, **variables):
+    """Return what the text and `.env` declare together."""
     return factory.topology(databases=text, **variables).settings.catalog
 
 
 def test_example_means_what_it_says():
+    """A member has its group's profile and networks."""
     found = catalog(EXAMPLE)
     marie = next(role for role in found.roles if role.name == "marie.dupont")
 
@@ -31,12 +33,13 @@ def test_example_means_what_it_says():
 @pytest.mark.parametrize(
     "text",
     [
-        "databases:\n  a:\n    locale: fr_FR.UTF-8\n    encoding: utf-8\n    extensions: pgvector, cube",
-        "Databases:\n- a:\n    Locale: « fr-FR »\n    encoding: UTF8\n    extensions: [vector, cube]",
-        "databases: {a: {locale: fr-fr, encoding: unicode, pool-size: , extensions: {vector, cube}}}",
+        "databases:\n a:\n  locale: fr_FR.UTF-8\n  encoding: utf-8\n  extensions: pgvector, cube",
+        "Databases:\n- a:\n   Locale: « fr-FR »\n   encoding: UTF8\n   extensions: [vector, cube]",
+        "databases: {a: {locale: fr-fr, encoding: utf8, pool-size: , extensions: {vector, cube}}}",
     ],
 )
 def test_spellings_are_one_database(text):
+    """Lists, mappings, case, usual names."""
     plain = "databases: {a: {locale: fr-FR, encoding: UTF8, extensions: [vector, cube]}}"
 
     assert catalog_file.parse(text) == catalog_file.parse(plain)
@@ -44,6 +47,7 @@ def test_spellings_are_one_database(text):
 
 @pytest.mark.parametrize("text", ["", "# rien\n", "databases:\n", "---\nroles: {}\n"])
 def test_nothing_declared_is_the_cluster_of_env(text):
+    """An empty file is as none."""
     assert [one.name for one in catalog(text, EXTRA_DATABASES="b").databases] == ["app", "b"]
 
 
@@ -76,6 +80,7 @@ def test_nothing_declared_is_the_cluster_of_env(text):
     ],
 )
 def test_refusal_names_its_line(lines, said):
+    """And never repeats a secret."""
     with pytest.raises(CitadelleError) as refused:
         catalog(lines.replace("|", "\n"))
 
@@ -85,6 +90,7 @@ def test_refusal_names_its_line(lines, said):
 
 
 def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
+    """Each is promised two connections at each pooler."""
     usual = {"PG_MAX_CONNECTIONS": "300", "PGBOUNCER_POOL_SIZE": "40", "PGBOUNCER_SESSIONS": "10"}
 
     def declared(count):
@@ -96,6 +102,7 @@ def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
 
 
 def test_long_names_have_distinct_entries_at_the_poolers():
+    """Suffixes included, within 63 bytes."""
     text = f"databases: [{'a' * 62}1, {'a' * 62}2]"
     names = [one.name for one in pools.entries(factory.topology(databases=text).settings)]
 
@@ -115,7 +122,8 @@ def test_long_names_have_distinct_entries_at_the_poolers():
     ids=range(5),
 )
 def test_added_then_removed_leaves_every_line(tmp_path, text):
-    home, draw = Home(tmp_path), random.Random(31)
+    """Names that YAML would read otherwise stay names."""
+    home, draw = Home(tmp_path), random.Random(31)  # noqa: S311  # seeded
     home.databases.write_text(text, encoding="utf-8")
     cluster = factory.cluster(home, databases=text)
     for number, name in enumerate(ODD):
@@ -131,6 +139,7 @@ def test_added_then_removed_leaves_every_line(tmp_path, text):
 
 
 def test_database_that_a_role_names_stays_in_the_file(tmp_path):
+    """The file would not be valid without it."""
     home = Home(tmp_path)
     home.databases.write_text(EXAMPLE, encoding="utf-8")
 

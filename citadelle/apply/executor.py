@@ -76,6 +76,10 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, found)
+    behind = any(rollout.new_image(found.desired, found.observed, node) for node in cluster.pg)
+    if scope.node in cluster.pgbouncer and behind:
+        # It counts on them to reset its sessions (docker/pgbouncer/image.ini).
+        raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     return planning.explained(cluster, found, scope)
 
 
@@ -327,6 +331,8 @@ def _act(roll: Roll, batch: Sequence[Action]) -> None:
             reload.run(cluster, batch)
         elif action.kind is Kind.SQL:
             accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), tell)
+            if action.changes:
+                reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
             lifecycle.share_configuration(cluster)
             reload.wait_shared(cluster)

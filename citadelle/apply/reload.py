@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 
@@ -119,11 +120,18 @@ def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> 
         )
 
 
-def order_pooler(cluster: Cluster, pooler: str) -> None:
+def reconnect(cluster: Cluster) -> None:
+    """Have pooled sessions replaced once they are free: they hold a database's former settings."""
+    for pooler in cluster.pgbouncer:
+        with suppress(CitadelleError):  # one that is down has none
+            order_pooler(cluster, pooler, "RECONNECT")
+
+
+def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
     """Have a pooler read its files again, by its own socket: no password is needed there."""
     port = f"--port={cluster.settings.pgbouncer_port}"
     way = ("psql", f"--host={deadman.DIRECTORY}", port, "--username=pgbouncer", "--no-password")
-    order = ("--no-psqlrc", "--quiet", "--command=RELOAD", pgbouncer.CONSOLE)
+    order = ("--no-psqlrc", "--quiet", f"--command={word}", pgbouncer.CONSOLE)
     engine.execute(cluster.topology.container(pooler), *way, *order)
 
 

@@ -76,9 +76,12 @@ class Difference:
         if self.now in ({}, REMOVED):
             yield title, "déclaration", "retirée ; aucune donnée n'est effacée"
             return
+        names = sorted((self.before.keys() | self.now.keys()) - {*INTERNAL})
         if not self.before:
-            yield title, "", "déclaration"
-        for name in sorted((self.before.keys() | self.now.keys()) - {*INTERNAL}):
+            values = " ; ".join(f"{name} : {_shown(self.now[name])}" for name in names)
+            yield title, "", values or "déclaration"
+            return
+        for name in names:
             old, new = _shown(self.before.get(name)), _shown(self.now.get(name))
             if old != new:
                 yield f"{title}, {name}", old, new

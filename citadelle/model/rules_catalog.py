@@ -56,6 +56,10 @@ def _database(s: Settings, database: Database) -> Iterator[str]:
         yield "SQL_ASCII ne se trie qu'avec « locale: C »"
     elif database.encoding not in ("", "UTF8") and database.locale == "C.UTF-8":
         yield f"C.UTF-8 ne va pas avec l'encodage {database.encoding} : « locale: C »"
+    roles = (r.name for r in s.catalog.roles if database.name in dict(r.databases))
+    if database.encoding not in ("", "UTF8") and not "".join((database.name, *roles)).isascii():
+        # Their names are shared by all databases, in no encoding (PostgreSQL manual, 23.3.3).
+        yield f"en {database.encoding}, ni la base ni ses rôles n'ont d'accent dans leur nom"
     if (cron := s.catalog.having("pg_cron")) and database in cron[1:]:
         yield f"pg_cron ne sert qu'une base du cluster, et « {cron[0].name} » l'a déjà"
 

@@ -64,6 +64,7 @@ def test_nothing_declared_is_the_cluster_of_env(text):
         ("databases:|  a:|    extensions:|    - postgis", "ligne 4 : postgis demande, dans .env"),
         ("databases:|  a:|    slots: {s: {}}", "ligne 3 : s : « role » manque"),
         ("databases:|  a:|    slots: {pg2: {role: r}}", "ligne 3 : « pg2 » refusé"),
+        ("databases:|  été: {encoding: latin9}", "ligne 2 : en LATIN9, ni la base"),
         ("databases:|  postgres:", "ligne 2 : « postgres » est réservé"),
         ("databases:|  app_ro:", "ligne 2 : « app_ro » désigne déjà"),
         ("databases:|  app: {owner: autre}", "ligne 2 : « app » est à APP_USER"),

@@ -108,10 +108,11 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
+COPY --chown=pgbouncer pgbouncer/image.ini /etc/pgbouncer/image.ini
 USER pgbouncer
 # SIGTERM would wait for every client to leave; SIGINT lets transactions end (PgBouncer, usage).
 STOPSIGNAL SIGINT
-ENTRYPOINT ["/usr/sbin/pgbouncer", "/etc/citadelle/pgbouncer.ini"]
+ENTRYPOINT ["/usr/sbin/pgbouncer", "/etc/pgbouncer/image.ini"]
 
 # Builds wheels (run, not part of any image): pip and build tools of the image's own Python.
 FROM base AS wheels
@@ -145,7 +146,7 @@ RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev &&
       && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
-COPY announce/*.c /tmp/
+COPY announce/*.c announce/*.h /tmp/
 RUN for major in 17 ${PG_MAJOR}; do \
       place=/tmp/lib/${major}/lib && mkdir -p $place \
       && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \

@@ -69,11 +69,13 @@ def test_postgresql_sees_the_poolers_own_address(
 
 
 def test_application_name_carries_the_clients_address(enter: Connect, topology: Topology) -> None:
-    """PostgreSQL's logs name the end user's machine, which only the pooler saw."""
+    """PostgreSQL's logs name the end user's machine, which only the pooler saw.
+
+    Without the port: clients of one machine then share a connection with no SET between them.
+    """
     with enter(application_name="probe") as connection:
         row = connection.execute("SHOW application_name").fetchone()
-    assert row is not None
-    assert row[0].startswith(f"probe - {topology.gateway_address('front')}:")
+    assert row == (f"probe - {topology.gateway_address('front')}",)
 
 
 def test_pool_mode_is_transaction(configuration: dict[str, str]) -> None:

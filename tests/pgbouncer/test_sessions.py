@@ -19,6 +19,14 @@ PID = "SELECT pg_backend_pid()"
 TRACES = {
     "SET statement_timeout = '77s'": "SELECT current_setting('statement_timeout') = '77s'",
     "SET search_path = nobody": "SELECT current_setting('search_path') = 'nobody'",
+    "SET work_mem = '77MB'": "SELECT current_setting('work_mem') = '77MB'",
+    "SELECT set_config('app.tenant', 'mine', false)": (
+        "SELECT current_setting('app.tenant', true) IS NOT DISTINCT FROM 'mine'"
+    ),
+    "SELECT set_config('role', current_user, false)": "SELECT current_setting('role') <> 'none'",
+    "DECLARE mine CURSOR WITH HOLD FOR SELECT 1": (
+        "SELECT EXISTS (SELECT FROM pg_cursors WHERE name = 'mine')"
+    ),
     "CREATE TEMPORARY TABLE mine ()": "SELECT to_regclass('pg_temp.mine') IS NOT NULL",
     "SELECT pg_try_advisory_lock(16)": (
         "SELECT 'advisory' IN (SELECT locktype FROM pg_locks WHERE pid = pg_backend_pid())"

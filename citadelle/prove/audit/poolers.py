@@ -37,7 +37,12 @@ LOOKUP = {
     "auth_query": "SELECT usename, passwd FROM citadelle.pgbouncer_lookup($1)",
 }
 # With any other query, `SET`, a lock or a temporary table waits for the next client.
-FORGETS = {"server_reset_query_always": "1", "server_reset_query": "DISCARD ALL"}
+FORGETS = {"server_reset_query": "DISCARD ALL"}
+# That is for session pools. The others ask PostgreSQL, and PgBouncer ignores a refusal.
+DATABASES = "/etc/citadelle/databases.ini"
+ASKS_RESET = "connect_query='SET citadelle.transaction_pool = on'"
+# No row where the library is too old: pg_settings hides the settings that nothing defines.
+RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
 TRACES = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
 
 
@@ -155,6 +160,39 @@ def _clear(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.pgbouncer, faults), "sans TLS : « SSL required »", command)
 
 
+def databases(cluster: Cluster, node: str) -> list[str]:
+    """Return the lines of a pooler's databases.ini that define a pool."""
+    lines = inside(cluster, node, "cat", DATABASES).splitlines()
+    return [line for line in lines if "host=" in line and not line.startswith(";")]
+
+
+def resets(cluster: Cluster, node: str) -> str:
+    """Return ``on`` if PostgreSQL resets the connection that this pooler lends the application."""
+    point = cluster.topology.endpoint("pooled", node)
+    here = {"host": point.host, "port": str(point.port)}
+    try:
+        with psycopg.connect(**(connect.parameters(cluster, "pooled") | here)) as connection:
+            row = connection.execute(RESETS).fetchone()
+    except psycopg.Error as error:
+        return " ".join(str(error).split())
+    return str(row[0]) if row else "absent"
+
+
+def _forgets(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        yield from _differences(cluster, node, FORGETS)
+        for line in databases(cluster, node):
+            exempt = {"pool_mode=session", "dbname=postgres"} & {*line.split()}
+            if not exempt and ASKS_RESET not in line:
+                yield f"base {line.partition(' = ')[0]} : {ASKS_RESET} manque"
+        if (said := resets(cluster, node)) != "on":
+            yield f"citadelle.transaction_pool = « {said} » (attendu : « on »)"
+
+    good = f"{_shown(FORGETS)} ; en mode transaction, citadelle.transaction_pool = « on »"
+    login = login_command(cluster, f"user={cluster.settings.app_user} sslmode=require")
+    return judged(everywhere(cluster.pgbouncer, faults), good, f'{login} -c "{RESETS}"')
+
+
 def _version(cluster: Cluster) -> Finding:
     """The index that it comes from is not dated: only its version shows an old state replayed."""
     found = versions.said(cluster, "PgBouncer")
@@ -173,5 +211,5 @@ CONTROLS = (
     Control("PB-06", "La recherche des empreintes ne se détourne pas", (), _set(LOOKUP)),
     Control("PB-07", "Connexions et erreurs tracées", (), _set(TRACES)),
     Control("PB-08", "Version corrigée de PgBouncer", (), _version),
-    Control("PB-09", "Rien ne reste d'un client au suivant", (), _set(FORGETS)),
+    Control("PB-09", "Rien ne reste d'un client au suivant", (), _forgets),
 )

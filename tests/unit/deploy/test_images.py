@@ -60,7 +60,7 @@ def test_testing_s_packages_are_never_older_than_they_were() -> None:
 
 def test_pooler_tracks_what_postgresql_announces() -> None:
     """Announced only, a setting is lost at each transaction; tracked only, it stays for others."""
-    library = (images.SOURCES / "announce" / "announce.c").read_text()
+    library = (images.SOURCES / "announce" / "settings.c").read_text()
     pooler = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     (tracked,) = re.findall(r"^track_extra_parameters = (.+)$", pooler, re.MULTILINE)
 

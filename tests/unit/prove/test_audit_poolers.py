@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from citadelle.base.workspace import ROOT
 from citadelle.model.cluster import Cluster
 from citadelle.prove.audit import deviations, limits, poolers, run, versions
 from tests.laboratory import PGBOUNCER
@@ -27,6 +28,7 @@ CONFIGURATION = {
     "stats_users": S.monitoring_user,
     "unix_socket_mode": "448",  # decimal, as SHOW CONFIG writes it
 }
+DATABASES = (ROOT / "tests/unit/golden/pgbouncer1/databases.ini").read_text(encoding="utf-8")
 VERSION = "pgbouncer 1.26.1-1"
 WRONG = "FATAL:  SASL authentication failed"
 UNKNOWN = "FATAL:  no such user"
@@ -68,6 +70,8 @@ def weaken(
 
     monkeypatch.setattr(poolers, "configuration", configuration)
     monkeypatch.setattr(poolers, "refused", refused)
+    monkeypatch.setattr(poolers, "inside", lambda *_: DATABASES)
+    monkeypatch.setattr(poolers, "resets", lambda *_: "on")
     monkeypatch.setattr(limits, "refused", refused)
     monkeypatch.setattr(versions, "said", lambda *_: dict.fromkeys(PGBOUNCER, VERSION))
 
@@ -100,7 +104,6 @@ def test_our_poolers_pass(cluster: Cluster) -> None:
         ("auth_query", "SELECT usename, passwd FROM pg_shadow WHERE usename = $1", "PB-06"),
         ("log_connections", "0", "PB-07"),
         ("log_pooler_errors", "0", "PB-07"),
-        ("server_reset_query_always", "0", "PB-09"),
         ("server_reset_query", "", "PB-09"),
     ],
 )
@@ -125,6 +128,26 @@ def test_setting_that_is_not_there_is_seen(
     monkeypatch.setattr(poolers, "configuration", lambda *_: {})
 
     assert failing(cluster) == {"PB-01", "PB-02", "PB-03", "PB-06", "PB-07", "PB-09"}
+
+
+@pytest.mark.parametrize("said", ["off", "absent", "connection refused"])
+def test_session_that_is_not_reset_is_seen(
+    monkeypatch: pytest.MonkeyPatch, cluster: Cluster, said: str
+) -> None:
+    """A PostgreSQL with an older library takes the pooler's SET, and does nothing."""
+    monkeypatch.setattr(poolers, "resets", lambda *_: said)
+
+    assert failing(cluster) == {"PB-09"}
+
+
+def test_pool_that_asks_for_no_reset_is_seen(
+    monkeypatch: pytest.MonkeyPatch, cluster: Cluster
+) -> None:
+    """In any database, also one whose password the audit does not have."""
+    other = "other = host=haproxy port=5000 dbname=other"
+    monkeypatch.setattr(poolers, "inside", lambda *_: f"{DATABASES}{other}\n")
+
+    assert failing(cluster) == {"PB-09"}
 
 
 def wrong(changes: dict[str, str]) -> bool:

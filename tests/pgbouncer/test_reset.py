@@ -1,0 +1,265 @@
+"""PostgreSQL resets a pooled session itself (docker/announce/reset.c), however a transaction ends.
+
+The pooler lends the connection released last, so two clients that take turns share one process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import psycopg
+import pytest
+from psycopg.pq import ConnStatus, ExecStatus
+
+from tests.pgbouncer.conftest import Connect
+from tests.pgbouncer.test_sessions import PID, TRACES, one
+
+Client = psycopg.Connection[Any]
+Pair = tuple[Client, Client]
+LOCK = "SELECT pg_try_advisory_lock(16)"
+# A standby refuses them.
+WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
+
+
+@contextlib.contextmanager
+def sharing(enter: Connect, service: str = "pooled", **second: str) -> Iterator[Pair]:
+    """Yield two clients, and fail unless one process served both, from first to last."""
+    with enter(service) as first, enter(service, **second) as other:
+        first.prepare_threshold = other.prepare_threshold = None
+        pid = one(first, PID)
+        yield first, other
+        assert one(other, PID) == pid
+
+
+@pytest.fixture
+def pair(enter: Connect) -> Iterator[Pair]:
+    """A client, and the next one."""
+    with sharing(enter) as clients:
+        yield clients
+
+
+@pytest.fixture
+def schema(enter: Connect) -> Iterator[str]:
+    """A schema of the test's own."""
+    name = f"throwaway_{uuid.uuid4().hex}"
+    with enter() as client:
+        client.execute(f"CREATE SCHEMA {name}".encode())
+        yield name
+        client.execute(f"DROP SCHEMA {name} CASCADE".encode())
+
+
+def _pipelined(client: Client, act: str) -> None:
+    """By libpq: psycopg ends with a Flush, for which the pooler may lend a connection again."""
+    raw = client.pgconn
+    raw.enter_pipeline_mode()
+    for query in (act, "SELECT 1"):
+        raw.send_query_params(query.encode(), None)
+    raw.pipeline_sync()
+    while (said := raw.get_result()) is None or said.status != ExecStatus.PIPELINE_SYNC:
+        assert raw.status == ConnStatus.OK
+        assert said is None or not said.error_message
+    raw.exit_pipeline_mode()
+
+
+def _committed_then_failed(client: Client, act: str) -> None:
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        client.execute(f"BEGIN; {act}; COMMIT; SELECT 1 / 0".encode())
+
+
+def _rolled_back(client: Client, act: str) -> None:
+    with client.transaction(force_rollback=True):
+        client.execute(act.encode())
+
+
+WAYS: dict[str, Callable[[Client, str], object]] = {
+    "simple": lambda client, act: client.execute(act.encode()),
+    "prepared": lambda client, act: client.execute(act.encode(), binary=True, prepare=True),
+    "pipeline": _pipelined,
+    "procedure": lambda client, act: client.execute(
+        f"DO $do$ BEGIN EXECUTE $act${act}$act$; COMMIT; END $do$".encode()
+    ),
+    "error": _committed_then_failed,
+    "rollback": _rolled_back,
+    "after reset": lambda client, act: client.execute(
+        f"RESET ALL; SET citadelle.transaction_pool = off; {act}".encode()
+    ),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_nothing_is_inherited(pair: Pair, way: str) -> None:
+    """Each kind of state, by each way to end a transaction."""
+    first, other = pair
+    first.prepare_threshold = 5
+    inherited = []
+    for act, question in TRACES.items():
+        WAYS[way](first, act)
+        inherited += [act] if one(other, question) else []
+
+    assert inherited == []
+
+
+def test_nothing_is_inherited_on_a_standby(enter: Connect) -> None:
+    """Where the reset may write nothing."""
+    with sharing(enter, "pooled_ro") as (first, other):
+        for act in (act for act in TRACES if act not in WRITES):
+            first.execute(act.encode())
+            assert not one(other, TRACES[act]), act
+        first.execute("SET default_transaction_isolation = serializable")
+
+
+def test_state_lasts_until_the_answer(pair: Pair) -> None:
+    """The questions above do see what they look for."""
+    first, _ = pair
+    for act, question in TRACES.items():
+        # LISTEN takes effect at the commit; the reset comes after the whole message.
+        said = first.pgconn.exec_(f"BEGIN; {act}; COMMIT; {question}".encode())
+        assert said.get_value(0, 0) == b"t", act
+
+
+def test_discard_all_does_not_end_the_resets(pair: Pair) -> None:
+    """Applications' own pools send it."""
+    first, other = pair
+    first.execute("DISCARD ALL")
+    first.execute(LOCK)
+
+    assert not one(other, TRACES[LOCK])
+
+
+def test_sequence_value_is_not_inherited(pair: Pair, schema: str) -> None:
+    """It would name another client's row."""
+    first, other = pair
+    first.execute(f"CREATE TABLE {schema}.t (id int GENERATED ALWAYS AS IDENTITY)".encode())
+    for question in ("SELECT lastval()", f"SELECT currval('{schema}.t_id_seq')"):
+        first.execute(f"INSERT INTO {schema}.t DEFAULT VALUES".encode())
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
+            one(other, question)
+
+
+@pytest.mark.parametrize("act", ["SELECT setseed(0.5)", "SET seed = 0.5"])
+def test_seed_is_not_inherited(pair: Pair, act: str) -> None:
+    """The first client would know the next one's random numbers."""
+    first, other = pair
+    drawn = set()
+    for _ in range(2):
+        first.execute(act.encode())
+        drawn.add(one(other, "SELECT random()"))
+
+    assert len(drawn) == 2
+
+
+def test_idle_timeout_is_not_inherited(pair: Pair) -> None:
+    """Its timer starts before the reset; `sharing` sees that the process lives on."""
+    first, other = pair
+    first.execute("SET idle_session_timeout = '10ms'")
+    time.sleep(0.1)
+
+    assert one(other, "SHOW idle_session_timeout") != "10ms"
+
+
+def test_unnamed_statement_is_not_inherited(pair: Pair) -> None:
+    """A driver that parses and binds in two transactions must not run another client's query."""
+    first, other = pair
+    for query in (b"SELECT 'mine'", b"SHOW work_mem", b""):
+        first.pgconn.prepare(b"", query)
+        said = other.pgconn.exec_prepared(b"", [])
+        assert b"unnamed prepared statement does not exist" in said.error_message
+
+
+def _prepared(client: Client, query: str) -> tuple[Any, ...] | None:
+    client.prepare_threshold = 5
+    return client.execute(query.encode(), prepare=True).fetchone()
+
+
+def test_shared_statement_follows_its_table(pair: Pair, schema: str) -> None:
+    """After a migration, a client that prepares the same text gets no error."""
+    first, other = pair
+    query = f"SELECT * FROM {schema}.t"  # noqa: S608  # a name of ours
+    first.execute(f"CREATE TABLE {schema}.t AS SELECT 1 AS a".encode())
+    assert _prepared(first, query) == (1,)
+    other.execute(f"ALTER TABLE {schema}.t ADD b text DEFAULT 'new'".encode())
+
+    assert _prepared(other, query) == (1, "new")
+
+
+def test_outdated_parameter_type_fails_once(enter: Connect, schema: str) -> None:
+    """The connection that has the statement ends; it would refuse every client for an hour."""
+    query = f"SELECT count(*) FROM {schema}.t WHERE a = %s".encode()  # noqa: S608  # a name of ours
+    with contextlib.closing(enter()) as client:
+        client.execute(f"CREATE TABLE {schema}.t (a int)".encode())
+        client.execute(query, ["1"], prepare=True)
+        client.pgconn.exec_(f"ALTER TABLE {schema}.t ALTER a TYPE text".encode())
+        with pytest.raises(psycopg.Error):
+            client.execute(query, ["1"], prepare=True)
+    with enter() as client:
+        assert client.execute(query, ["1"], prepare=True).fetchone() == (0,)
+
+
+def test_shared_statement_takes_each_client_s_settings(pair: Pair) -> None:
+    """A constant is computed when the statement is analysed."""
+    query = "SELECT extract(epoch FROM timestamptz '1970-01-02')"
+    for client, zone in zip(pair, ("UTC", "Asia/Tokyo"), strict=True):
+        client.execute(f"SET TimeZone = '{zone}'".encode())
+
+    assert [_prepared(client, query) for client in pair] == [(24 * 3600,), (15 * 3600,)]
+
+
+@pytest.mark.parametrize(
+    "act",
+    [
+        "DEALLOCATE ALL",
+        "DO $$ BEGIN DEALLOCATE ALL; END $$",
+        "DO $$ BEGIN EXECUTE format('DEALLOCATE %I', min(name)) FROM pg_prepared_statements; "
+        "EXCEPTION WHEN invalid_sql_statement_name THEN END $$",
+    ],
+)
+def test_shared_statement_outlives_a_deallocation(pair: Pair, act: str) -> None:
+    """PgBouncer's list of what a connection has prepared stays true."""
+    first, other = pair
+    first.execute("DEALLOCATE ALL")
+    _prepared(other, "SELECT 1")
+    first.execute(act.encode())
+
+    assert _prepared(other, "SELECT 1") == (1,)
+
+
+def test_search_path_differs_by_its_case(pair: Pair) -> None:
+    """PgBouncer compares settings without regard to case; PostgreSQL's names have one."""
+    paths = ('"Ab"', '"AB"')
+    for client, path in zip(pair, paths, strict=True):
+        client.execute(f"SET search_path = {path}".encode())
+
+    assert [one(client, "SHOW search_path") for client in pair * 2] == [*paths * 2]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "x" * 100,
+        "é" * 30,
+        pytest.param(
+            "x" * 200,
+            marks=pytest.mark.xfail(reason="PgBouncer sends no SET of more than 125 bytes"),
+        ),
+    ],
+    ids=["long", "accents", "too long"],
+)
+def test_name_is_not_replaced_by_the_previous_one(enter: Connect, name: str) -> None:
+    """The trail would name another client."""
+    with sharing(enter, application_name=name) as (first, other):
+        other.execute("SELECT 1")
+        first.execute("SET application_name = 'first'")
+
+        assert one(other, "SHOW application_name") != "first"
+
+
+def test_direct_client_is_left_alone(enter: Connect) -> None:
+    """Nor can a role's default turn the resets on for it."""
+    with enter("pooled_session") as client:
+        assert one(client, "SHOW citadelle.transaction_pool") == "off"
+        with pytest.raises(psycopg.errors.InvalidParameterValue):
+            client.execute("ALTER ROLE CURRENT_USER SET citadelle.transaction_pool = on")

@@ -40,7 +40,7 @@ def usual(cluster: Cluster) -> Run:
 
 
 def test_every_measure_has_a_rate(usual: Run) -> None:
-    """Four workloads on four paths, each once."""
+    """Every workload on four paths, each once."""
     wanted = {(w.name, p.name) for w in usual.plan.workloads for p in usual.plan.paths}
 
     assert {(m.workload, m.path) for m in usual.measures} == wanted

@@ -16,6 +16,8 @@ CONNECTION_SECONDS = 4
 MANY, FEW = 2000, 100
 # pgbench's own threads: one per core of the smallest machine that the project is measured on.
 JOBS = 2
+# The pooler's path, and the one that it goes on by: their ratio is what the pooler itself costs.
+POOLED, BALANCED = "PgBouncer", "5000"
 
 
 @dataclass(frozen=True)
@@ -42,6 +44,7 @@ class Workload:
 
 
 SHORT = Workload("lectures courtes", "transactions/s", ("--select-only",))
+PREPARED = Workload("lectures préparées", "transactions/s", (*SHORT.options, "--protocol=prepared"))
 WRITES = Workload("écritures", "transactions/s", ("--skip-some-updates",))
 CONNECTIONS = Workload("connexions", "connexions/s", ("--select-only", "--connect"), connects=True)
 COPY = Workload("copie (COPY)", "Mo/s")
@@ -70,10 +73,10 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
             f"{_target(topology, (leader,), s.haproxy_rw_port)} hostaddr={plain}",
             clients,
         ),
-        Path("5000", _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
-        Path("PgBouncer", _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
+        Path(BALANCED, _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
+        Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
     )
-    workloads = (SHORT, WRITES, COPY, CONNECTIONS)
+    workloads = (SHORT, PREPARED, WRITES, COPY, CONNECTIONS)
     return BenchPlan("Débit par chemin", workloads, paths, seconds, rounds)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import asdict
 from datetime import UTC, datetime
 
 from rich.table import Table
@@ -40,7 +42,23 @@ def processor(rows: list[Row]) -> Table:
     return grid
 
 
-def page(plan: BenchPlan, found: list[Row], topology: Topology, when: datetime) -> str:
+def pooler(rows: list[Row]) -> Table:
+    """Return PgBouncer's throughput relative to that of 5000."""
+    numbers = ("rapport", "étendue")
+    grid = progress.table("PgBouncer rapporté à 5000", "Charge", *numbers, numbers=numbers)
+    for row in rows:
+        spread = f"{decimal(row.lowest, 2)} à {decimal(row.highest, 2)}"
+        grid.add_row(row.workload, decimal(row.ratio, 2), spread)
+    return grid
+
+
+def page(
+    plan: BenchPlan,
+    found: list[Row],
+    topology: Topology,
+    when: datetime,
+    pooled: Sequence[Row] = (),
+) -> str:
     """Return the report as one HTML page."""
     head = Head(
         title=plan.title,
@@ -49,16 +67,21 @@ def page(plan: BenchPlan, found: list[Row], topology: Topology, when: datetime) 
         verdict=f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence.",
         cluster=topology.settings.cluster_name,
     )
+    parts = tuple(found[0].cpu)
     return pages.render(
-        "prove/templates/bench.html.j2", head, plan=plan, rows=found, parts=tuple(found[0].cpu)
+        "prove/templates/bench.html.j2", head, plan=plan, rows=found, parts=parts, pooled=pooled
     )
 
 
 def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: str) -> None:
     """Show the medians, and write ``reports/<stem>.html`` and its JSON."""
-    found = result.rows(measures, {w.name: w.unit for w in plan.workloads})
+    units = {w.name: w.unit for w in plan.workloads}
+    found, pooled = result.rows(measures, units), result.pooler(measures, units)
     show(plan, found)
+    if pooled:
+        console.print(pooler(pooled))
     content = {"title": plan.title, "seconds": plan.seconds, "rounds": plan.rounds}
-    html = page(plan, found, topology, datetime.now(UTC))
+    content["pooler"] = [asdict(row) for row in pooled]
+    html = page(plan, found, topology, datetime.now(UTC), pooled)
     pages.write(REPORTS, stem, html, content | result.as_json(found, measures))
     console.print(f"Rapport : reports/{stem}.html")

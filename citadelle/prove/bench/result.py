@@ -7,6 +7,8 @@ from dataclasses import asdict, dataclass
 from statistics import median
 from typing import Any
 
+from citadelle.prove.bench.plan import BALANCED, POOLED
+
 
 @dataclass(frozen=True)
 class Measure:
@@ -52,6 +54,12 @@ def rows(measures: Sequence[Measure], units: dict[str, str]) -> list[Row]:
     """
     keys = list(dict.fromkeys((m.workload, m.path) for m in measures))
     return [_row(measures, workload, units[workload], path) for workload, path in keys]
+
+
+def pooler(measures: Sequence[Measure], units: dict[str, str]) -> list[Row]:
+    """Return PgBouncer's rows with 5000 as their reference; none in a run without these paths."""
+    both = [m for path in (BALANCED, POOLED) for m in measures if m.path == path]
+    return [row for row in rows(both, units) if row.path == POOLED]
 
 
 def _row(measures: Sequence[Measure], workload: str, unit: str, path: str) -> Row:

@@ -98,6 +98,16 @@ def test_ratio_is_taken_round_by_round() -> None:
     assert (reference.rate, tunnel.rate) == (1000.0, 600.0)
 
 
+def test_pooler_is_compared_with_5000() -> None:
+    """Not with the direct path, and not in a run that has other paths."""
+    rates = {"direct": 1000.0, "5000": 500.0, "PgBouncer": 350.0}
+    measures = [measured(path, 1, rate) for path, rate in rates.items()]
+    units = {"lectures courtes": "transactions/s"}
+
+    assert [(row.path, row.ratio) for row in result.pooler(measures, units)] == [("PgBouncer", 0.7)]
+    assert result.pooler(measures[:1], units) == []
+
+
 def test_one_bad_round_does_not_decide() -> None:
     """Medians: of rates, of ratios, of processor time; the range tells of the bad one."""
     measures = [measured("direct", n, 1000.0) for n in range(3)]
@@ -211,10 +221,12 @@ def test_page_says_what_was_measured() -> None:
         measured(path.name, 1, rate)
         for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0), strict=True)
     ]
-    found = result.rows(measures, {w.name: w.unit for w in asked.workloads})
-    html = report.page(asked, found, TOPOLOGY, datetime(2026, 11, 28, tzinfo=UTC))
+    units = {w.name: w.unit for w in asked.workloads}
+    found, pooled = result.rows(measures, units), result.pooler(measures, units)
+    html = report.page(asked, found, TOPOLOGY, datetime(2026, 11, 28, tzinfo=UTC), pooled)
 
     assert "28/11/2026" in html
+    assert "<strong>0,67</strong>" in html.partition("PgBouncer rapporté à 5000")[2]
     for text in ("HAProxy simple", "<strong>0,60</strong>", "transactions/s", "primaire"):
         assert text in html
 

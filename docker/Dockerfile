@@ -108,6 +108,7 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
+COPY --chown=pgbouncer pgbouncer/image.ini /etc/pgbouncer/image.ini
 COPY pgbouncer/start /usr/local/bin/start
 COPY pgbouncer/pools.py /usr/local/lib/citadelle/
 USER pgbouncer
@@ -147,7 +148,7 @@ RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev &&
       && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
-COPY announce/*.c /tmp/
+COPY announce/*.c announce/*.h /tmp/
 RUN for major in 17 ${PG_MAJOR}; do \
       place=/tmp/lib/${major}/lib && mkdir -p $place \
       && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \

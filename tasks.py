@@ -9,6 +9,7 @@ from citadelle.commands import (
     chaos,
     cluster,
     databases,
+    diagnostic,
     dr,
     logs,
     machines,
@@ -32,6 +33,7 @@ namespace = Collection(
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
     tune.tune,
+    *(diagnostic.top, diagnostic.pgbadger_),
     *(proofs.bench, proofs.stress, proofs.audit),
     *(wan.wan, machines.flows, cluster.fencer, repairs.failover),
 )

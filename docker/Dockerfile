@@ -221,6 +221,7 @@ RUN groupadd -g ${UID_WATCH} prometheus \
  # Empty: who measures also mounts others' data there, maybe before they have any.
  && chown prometheus:prometheus /var/lib/citadelle
 COPY watch/measure /usr/local/bin/measure
+COPY watch/queries.yml /usr/local/share/citadelle/
 COPY watch/page /usr/local/share/citadelle/page
 RUN ln -s /usr/share/javascript/dygraphs /usr/local/share/citadelle/page/dygraphs
 USER prometheus
@@ -238,8 +239,9 @@ COPY --from=etcd /usr/bin/etcdctl /usr/local/bin/etcdctl
 COPY tools/citadelle-etcdctl /usr/local/bin/citadelle-etcdctl
 RUN groupadd -g ${UID_TOOLS} tools && useradd -r -u ${UID_TOOLS} -g tools -d /tmp tools \
  && apt-get update && apt-get install -y jq openssl tcpdump socat iproute2 nmap rsyslog-openssl \
-      python3-aiosmtpd \
+      python3-aiosmtpd pg-activity pgbadger \
  && rm -rf /var/lib/apt/lists/*
+COPY tools/top.py /usr/local/lib/citadelle/
 USER tools
 ENTRYPOINT []
 CMD ["bash"]

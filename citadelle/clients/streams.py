@@ -18,21 +18,21 @@ BLOCK = 1 << 20
 
 @contextmanager
 def command(
-    argv: Sequence[str], *, stdin: bytes | None = None, both: bool = False
+    argv: Sequence[str], *, stdin: bytes | IO[bytes] | None = None, both: bool = False
 ) -> Iterator[IO[bytes]]:
     """Run a command; yield its standard output as it comes, with the errors if ``both``.
 
-    ``stdin`` must fit in a pipe's buffer (64 KiB, pipe(7)): it is written before anything is
-    read.
+    ``stdin`` is a file, or must fit in a pipe's buffer (64 KiB, pipe(7)): it is then written
+    before anything is read.
 
     Raises:
         CitadelleError: when the command fails; what it said is not repeated.
     """
-    source = subprocess.DEVNULL if stdin is None else subprocess.PIPE
+    source = subprocess.PIPE if isinstance(stdin, bytes) else stdin or subprocess.DEVNULL
     errors = subprocess.STDOUT if both else subprocess.DEVNULL
     with subprocess.Popen(argv, stdin=source, stdout=subprocess.PIPE, stderr=errors) as process:
-        if process.stdin is not None:
-            process.stdin.write(stdin or b"")
+        if process.stdin is not None and isinstance(stdin, bytes):
+            process.stdin.write(stdin)
             process.stdin.close()
         assert process.stdout is not None  # noqa: S101  # asked for above
         try:

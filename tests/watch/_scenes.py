@@ -78,6 +78,22 @@ class Scene:
         return value if "x" in value else f"{value}+0x{MINUTES * 60 // self.step_seconds}"
 
 
+def logical(
+    node: str, *, idle: str = "0", retained: int = 0, limit: int = 2 * GIB
+) -> dict[str, str]:
+    """Return what a node says of a logical slot; ``limit`` is max_slot_wal_keep_size, 0 if none."""
+    slot = {"instance": node, "slot_name": "cdc"}
+    typed, lost = {**slot, "slot_type": "logical"}, 0 < limit < retained
+    state = "lost" if lost else "reserved"
+    safe = series("pg_replication_slot_safe_wal_size_bytes", **typed)
+    return {
+        series("citadelle_logical_slot_inactive_seconds", **slot, database="app"): idle,
+        series("pg_replication_slots_pg_wal_lsn_diff", **slot, database="app"): str(retained),
+        series("pg_replication_slot_wal_status", **typed, wal_status=state): "1",
+        **({safe: str(limit - retained)} if limit and not lost else {}),
+    }
+
+
 GONE = "_x150"
 SCENES = (
     Scene("tout va bien", {}),
@@ -315,6 +331,27 @@ SCENES = (
         ("EssaiDeRestaurationAncien",),
     ),
     Scene("réplica parti", {SLOT: str(2 * GIB)}, ("WalRetenu",)),
+    Scene("slot lu, ou quitté depuis peu", logical("pg1", idle="0+5x150", retained=GIB // 4)),
+    Scene(
+        "copies d'un slot sur les réplicas",
+        logical("pg1")
+        | logical("pg2", idle="90000", retained=3 * GIB // 2)
+        | logical("pg3", idle="90000", retained=3 * GIB),
+    ),
+    # For a minute, the last that was measured of the new primary is a standby's.
+    Scene(
+        "slot qui suit une bascule",
+        {
+            patroni("primary", "pg1"): "1x50 0x100",
+            patroni("primary", "pg2"): "0x51 1x99",
+            **logical("pg1", idle="0x50 90000x100"),
+            **logical("pg2", idle="90000x63 0x87"),
+        },
+    ),
+    Scene("slot oublié", logical("pg1", idle="4000"), ("SlotLogiqueAbandonne",)),
+    Scene("slot lu trop lentement", logical("pg1", retained=600 << 20), ("SlotLogiqueAbandonne",)),
+    Scene("slot sans limite", logical("pg1", retained=2 * GIB, limit=0), ("SlotLogiqueAbandonne",)),
+    Scene("slot invalidé", logical("pg1", idle="4000", retained=3 * GIB), ("SlotLogiquePerdu",)),
     Scene("vieille transaction", {AGE: "1500000000"}, ("TransactionsAgees",)),
     Scene(
         "disque plein",

@@ -40,14 +40,14 @@ const readPort = (read, proxy) => ({
 
 function readPooler(read, name) {
   const get = (metric) => read(metric, { instance: name });
-  const waiting = sum(get("pgbouncer_pools_client_waiting_connections"));
+  const waiting = sum(get("pooler_waiting"));
   return {
     name,
     waiting,
-    clients: sum(get("pgbouncer_pools_client_active_connections")) + waiting,
-    wait: Math.max(...get("pgbouncer_pools_client_maxwait_seconds")),
+    clients: sum(get("pooler_clients")) + waiting,
+    wait: Math.max(...get("pooler_wait")),
     transactions: sum(get("transactions_rate")),
-    paused: get("pgbouncer_databases_paused").includes(1),
+    paused: get("pooler_paused").includes(1),
   };
 }
 

@@ -2,6 +2,7 @@
 
 import { showPast } from "./chart.js";
 import { readCluster } from "./cluster.js";
+import { showDatabases } from "./databases.js";
 import { $ } from "./dom.js";
 import { drawLinks, showNodes } from "./nodes.js";
 import { showAlerts, showBackups, showCertificates, showEntrances } from "./panels.js";
@@ -38,6 +39,7 @@ function show(answer) {
   $("mesures").textContent = last.time ? `${answer ? "Mesures de" : "Dernières mesures à"} ${clock(last.time)}` : "";
   showNodes(cluster);
   showEntrances(cluster);
+  showDatabases(answer?.samples ?? new Map());
   showAlerts(alerts);
   showBackups(cluster, last.now);
   showCertificates(cluster, last.now);

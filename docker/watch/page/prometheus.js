@@ -3,8 +3,11 @@
 export const STEP = 5;
 const WINDOW = 15 * 60;
 
-// What is computed gets a name and few labels: « or » drops what has the labels of a series before it.
-const named = (name, expression) => `label_replace(${expression}, "__name__", "${name}", "", "")`;
+// What is computed gets a name, in a label too: « or » drops what has the labels of a series before it.
+const labelled = (expression, label, value) => `label_replace(${expression}, "${label}", "${value}", "", "")`;
+const named = (name, expression) => labelled(labelled(expression, "measure", name), "__name__", name);
+const copied = (expression, from, to) => `label_replace(${expression}, "${to}", "$1", "${from}", "(?s)(.*)")`;
+const pools = (measure) => `pgbouncer_pools_client_${measure}{database!="pgbouncer"}`;
 const TRANSACTIONS = 'rate(pgbouncer_stats_sql_transactions_pooled_total{database!="pgbouncer"}[10s])';
 
 // Nodes are measured up to two seconds apart: what the primary wrote meanwhile is not a lag.
@@ -13,19 +16,35 @@ const LAG = `clamp_min(${primary("patroni_xlog_location")} - patroni_xlog_replay
   + ${primary("irate(patroni_xlog_location[10s])")}
   * (timestamp(patroni_xlog_replayed_location) - ${primary("timestamp(patroni_xlog_location)")}), 0)`;
 
+// PostgreSQL is measured each minute: a node that Patroni no longer speaks for counts for nothing at once.
+const running = (expression) => `${expression} and on (instance) patroni_postgres_running == 1`;
+const ended = (how) => `irate(pg_stat_database_xact_${how}[150s])`;
+// PgBouncer says which database each of its names leads to: NAME_ro may also be a database of its own.
+const WAITING = `sum by (instance, name) (${copied(pools("waiting_connections"), "database", "name")})
+  * on (instance, name) group_left (datname)
+  group by (instance, name, datname) (${copied("pgbouncer_databases_paused", "database", "datname")})`;
+
 const SERIES = [
   "up",
   "patroni_(primary|sync_standby|postgres_(running|streaming|timeline)|postmaster_start_time)",
   "etcd_server_is_leader",
   "haproxy_frontend_current_sessions",
-  "pgbouncer_pools_client_(active_connections|waiting_connections|maxwait_seconds)|pgbouncer_databases_paused",
   "citadelle_.+_timestamp_seconds|ALERTS",
 ];
 const NOW = [
-  `{__name__=~"${SERIES.join("|")}", database!="pgbouncer", proxy=~"|rw|ro", alertstate!="pending"}`,
+  `{__name__=~"${SERIES.join("|")}", proxy=~"|rw|ro", alertstate!="pending"}`,
   named("last_scrape", "max(timestamp(up))"),
   named("lag_bytes", `max by (instance) (${LAG})`),
   named("transactions_rate", `sum by (instance) (${TRANSACTIONS})`),
+  // Added up there: a pooler has three names for each database, and a pool for each of their roles.
+  named("pooler_clients", `sum by (instance) (${pools("active_connections")})`),
+  named("pooler_waiting", "sum by (instance) (pgbouncer_pools_client_waiting_connections)"),
+  named("pooler_wait", "max by (instance) (pgbouncer_pools_client_maxwait_seconds)"),
+  named("pooler_paused", "max by (instance) (pgbouncer_databases_paused)"),
+  named("database_rate", `sum by (datname) (${running(`${ended("commit")} + ${ended("rollback")}`)})`),
+  named("database_size", `max by (datname) (${running("pg_database_size_bytes")})`),
+  named("database_waiting", `sum by (datname) (${WAITING})`),
+  named("database_locks", `sum by (datname) (${running("citadelle_database_lock_waits")})`),
   // Those of another datacentre serve when there is none here.
   named("servers", 'min by (datacentre, proxy) (haproxy_backend_active_servers{proxy=~"rw|ro"} + haproxy_backend_backup_servers)'),
   named("bytes_rate", 'sum by (proxy) (rate(haproxy_frontend_bytes_out_total{proxy=~"rw|ro"}[20s]))'),

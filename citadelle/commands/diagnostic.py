@@ -1,0 +1,111 @@
+"""Why it is slow: the sessions of this moment, the queries of the past."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from datetime import UTC, datetime
+from typing import IO
+
+from invoke.context import Context
+from invoke.exceptions import Exit
+from invoke.tasks import task
+
+from citadelle.base import files, pages
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients.patroni import Patroni
+from citadelle.commands.shared import current_cluster, finish, operator, warn
+from citadelle.deploy import containers
+from citadelle.model.cluster import Cluster
+from citadelle.observe import activity, pgbadger, trace
+
+KEYS = "F1 en cours, F2 bloquées, F3 bloquantes ; flèches, puis C annule ou K termine ; q quitte."
+THRESHOLD = "log_min_duration_statement"
+NO_THRESHOLD = (
+    f"{THRESHOLD} est désactivé : les requêtes lentes ne vont pas au journal, sauf dans une base "
+    f"qui le règle elle-même. Ajoutez « {THRESHOLD}=500ms » à PG_SETTINGS (.env), puis "
+    "« invoke up » ; leur texte y sera alors écrit, valeurs comprises (docs/diagnostic.md)."
+)
+
+
+@task(help={"node": "Un PostgreSQL (pg2...) ; le primaire sinon.", "base": "Une seule base."})
+def top(_c: Context, node: str = "", base: str = "") -> None:
+    """Voir les sessions et qui les bloque, en terminer une.
+
+    Sans terminal, les liste une fois. Exemple : invoke top --base app
+    """
+    with operator("rien n'a été changé"):
+        cluster = current_cluster()
+        if node and node not in cluster.pg:
+            raise CitadelleError(f"PostgreSQL inconnu : {node}. Connus : {', '.join(cluster.pg)}.")
+        node = node or Patroni(cluster).require_leader()
+        try:
+            found = activity.sessions(cluster.topology, node, base)
+        except CitadelleError as error:
+            raise CitadelleError(
+                f"{node} ne répond pas : voir « invoke status ».\n{error}"
+            ) from None
+        if base:
+            activity.require_database(cluster.topology, node, base)
+        if sys.stdin.isatty() and sys.stdout.isatty():
+            console.print(f"{node} : {KEYS}")
+            finish(activity.follow(cluster, node, base))
+        sys.stdout.write("\n".join(map(str, found or [f"{node} : aucune session active."])) + "\n")
+
+
+@task(
+    name="pgbadger",
+    help={
+        "since": "Depuis quand : 24h, 7j, 2026-01-31, 2026-01-31T08:00.",
+        "base": "Une seule base.",
+    },
+)
+def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
+    """Écrire le rapport des requêtes lentes de tous les nœuds.
+
+    Exemple : invoke pgbadger --since 7j --base app
+    """
+    with operator("aucun rapport n'a été écrit"):
+        start, cluster, steps = trace.since(since), current_cluster(), Steps()
+        silent = containers.silent(cluster, cluster.pg)
+        if dict(cluster.settings.pg_settings).get(THRESHOLD, "-1").startswith("-"):
+            warn([NO_THRESHOLD])
+        path = pages.REPORTS / "pgbadger.html"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        # Nameless, and on a disk: /tmp may be memory.
+        with tempfile.TemporaryFile(dir=path.parent) as lines:
+            nodes = [node for node in cluster.pg if node not in silent]
+            counts = _collect(cluster, nodes, start, base, lines, steps)
+            head = _head(counts, start, base, silent)
+            with steps.step(f"pgBadger : {count(counts.lines)} lignes"):
+                files.replace(path, pgbadger.report(cluster, lines, head), 0o600)
+        pages.index(path.parent)
+        console.print(plain(head.verdict))
+        console.print(f"Rapport, à garder comme les données : {plain(str(path))}", soft_wrap=True)
+        if silent:
+            raise Exit(f"Rapport incomplet : {', '.join(silent)} ne répond pas.", code=1)
+
+
+def _collect(
+    cluster: Cluster, nodes: list[str], start: datetime, base: str, lines: IO[bytes], steps: Steps
+) -> pgbadger.Counts:
+    """Spool the nodes' logs; CitadelleError when they have nothing to report on."""
+    counts = pgbadger.Counts()
+    for node in nodes:
+        with steps.step(f"Journal de {node}"):
+            pgbadger.spool(pgbadger.read(cluster, node, start, base), lines, counts)
+    if not counts.lines:
+        about = f" pour la base « {base} » : vérifiez son nom, ou" if base else " :"
+        raise CitadelleError(f"Rien au journal de cette période{about} remontez avec --since.")
+    return counts
+
+
+def _head(counts: pgbadger.Counts, start: datetime, base: str, silent: list[str]) -> pages.Head:
+    """Say what the report covers; the index, which anybody may read, gets no query."""
+    where = f" dans {base}" if base else ""
+    without = f", sans {', '.join(silent)}" if silent else ""
+    period = f"depuis le {start:%d/%m/%Y à %H:%M} (UTC)"
+    verdict = f"Requêtes lentes{where} {period}{without} : {count(counts.slow)}."
+    return pages.Head("requêtes lentes (pgBadger)", datetime.now(UTC), None, verdict)

@@ -1,0 +1,120 @@
+"""The sessions of one PostgreSQL, in all its databases: live in pg_activity, or listed once."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+from dataclasses import dataclass
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
+from citadelle.base.signals import uninterrupted
+from citadelle.clients import confined, engine, postgres
+from citadelle.deploy import compose
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import UID, Role
+from citadelle.model.topology import Topology
+
+PROGRAM = "/usr/local/lib/citadelle/top.py"
+# All that the superuser reads is audited: here, some thirty long lines at each refresh. As for
+# Patroni (config/postgresql/schema.sql.j2); the connection is logged all the same.
+UNAUDITED = "-c pgaudit.log=ddl,role"
+# A query comes in its own database's encoding, whichever database reads it: hence its bytes.
+SESSIONS = """
+SELECT json_build_object(
+    'pid', pid, 'database', datname, 'role', usename, 'application', application_name,
+    'state', state, 'wait', wait_event_type || ':' || wait_event,
+    'seconds', extract(epoch FROM clock_timestamp() - coalesce(xact_start, query_start))::int,
+    'blockers', CASE wait_event_type WHEN 'Lock' THEN pg_blocking_pids(pid) ELSE '{}' END,
+    'query', encode(textsend(query), 'hex')
+)
+FROM pg_stat_activity
+WHERE datname IS NOT NULL AND pid <> pg_backend_pid() AND (state <> 'idle' OR pid IN (
+    SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
+))
+ORDER BY coalesce(xact_start, query_start), pid;
+"""
+
+
+@dataclass(frozen=True)
+class Session:
+    """One that is not idle, or blocks another; ``seconds`` is the age of its transaction."""
+
+    pid: int
+    database: str
+    role: str | None
+    application: str
+    state: str
+    wait: str | None
+    seconds: int | None
+    blockers: list[int]
+    query: str
+
+    def __str__(self) -> str:
+        who = f"{self.pid} {self.database} {self.role or '-'} {self.application or '-'}"
+        facts = [f"{self.state} depuis {self.seconds or 0} s"]
+        if self.blockers:
+            facts.append(f"bloquée par {', '.join(map(str, self.blockers))}")
+        elif self.wait and self.state == "active":
+            facts.append(f"attend {self.wait}")
+        query = " ".join(self.query.split())
+        return f"{printable(who)} : {', '.join(facts)}\n    {printable(query)}"
+
+
+def require_database(topology: Topology, node: str, name: str) -> None:
+    """Raise CitadelleError for a name that no database has: it would look like a quiet one."""
+    sql = "SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE NOT datistemplate;"
+    known = json.loads(postgres.run_sql(topology, node, sql))
+    if name not in known:
+        raise CitadelleError(f"Base inconnue : {name}. Connues : {', '.join(known)}.")
+
+
+def sessions(topology: Topology, node: str, database: str = "") -> list[Session]:
+    """Return the sessions of one database or of all, the oldest transaction first."""
+    lines = postgres.run_sql(topology, node, SESSIONS).split("\n")
+    return [
+        Session(**row | {"query": bytes.fromhex(row["query"]).decode(errors="replace")})
+        for row in map(json.loads, filter(None, lines))
+        if database in ("", row["database"])
+    ]
+
+
+def exactly(name: str) -> str:
+    """Return a regular expression for this name alone, case included (manual, 9.7.3)."""
+    spelled = (c if c.isascii() and c.isalnum() else f"\\U{ord(c):08x}" for c in name)
+    return f"(?c)^{''.join(spelled)}$"
+
+
+def follow(cluster: Cluster, node: str, database: str = "") -> int:
+    """Run pg_activity on the operator's terminal; return its exit code.
+
+    In a container of its own beside the node, so that PostgreSQL's image needs no package for it.
+    With PostgreSQL's account it enters by the pod's abstract socket, without a password; the
+    processes, and the postmaster.pid that leads to them, give each session's CPU and disk.
+    """
+    topology, s = cluster.topology, cluster.settings
+    server = f"container:{topology.container(node)}"
+    name = topology.container(f"{node}-top-{secrets.token_hex(4)}")
+    data = f"type=volume,source={cluster.name}_data-{node},target=/var/lib/citadelle,readonly"
+    beside = confined.Confined(
+        topology.there(compose.image(cluster, "tools"), node),
+        network=server,
+        user=UID[Role.PG],
+        options=[
+            *(f"--name={name}", f"--pid={server}", f"--mount={data}"),
+            *("--tty", "--log-driver=none", "--memory=256m", "--pids-limit=16"),
+            *("--env=TERM=xterm-256color", f"--env=PGOPTIONS={UNAUDITED}"),
+            *confined.labels(cluster),
+        ],
+    )
+    place = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
+    only = [f"--filter=dbname:{exactly(database)}"] if database else []
+    # The size is that of every file of every database, at each refresh; the page has it.
+    arguments = (PROGRAM, *place, "--dbname=postgres", "--no-db-size", *only)
+    try:
+        return engine.interactive(beside.argv("/usr/bin/python3", *arguments, interactive=True))
+    finally:
+        # It would outlive a terminal that was closed, with its superuser's session.
+        with uninterrupted(), contextlib.suppress(CitadelleError):
+            engine.docker("rm", "--force", name)

@@ -1,0 +1,145 @@
+"""A pgBadger report of the nodes' logs: slow queries, lock waits, errors, temporary files.
+
+The logs hold what applications wrote, and pgBadger 13 copies much of it as it is into its HTML and
+its scripts: it only gets escaped text, runs confined, and its page may call nobody.
+"""
+
+from __future__ import annotations
+
+import html
+import json
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import IO, Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.pages import Head
+from citadelle.clients import engine, streams
+from citadelle.clients.confined import Confined, labels
+from citadelle.deploy import compose
+from citadelle.model.cluster import Cluster
+from citadelle.model.roles import UID, Role
+from citadelle.observe import trace
+
+# What pgBadger reads of a line: names, then texts.
+NAMES = ("user", "dbname", "application_name", "remote_host", "backend_type")
+TEXTS = ("message", "detail", "hint", "context", "statement", "internal_query")
+OURS = ("timestamp", "pid", "error_severity", "state_code")
+# It finds the end of a text by a regular expression, at the first « "} », and leaves backslashes
+# doubled. Named entities: it would take a number for a query's value.
+IN_TEXT = str.maketrans({"}": "&rbrace;", "\\": "&bsol;"})
+IN_NAME = str.maketrans({"'": "&apos;", '"': "&quot;", "\n": " ", "\r": " "})
+# The data of a pie chart, in a script. Its labels also come from messages, whose quotes must stay:
+# they tell a query's values.
+PIE = re.compile(r"^(var data_\d+ = )\[ (\['.*) \];$", re.MULTILINE)
+SLICE = re.compile(r"\['(.*?)', (\d+(?:\.\d+)?)\]")
+# PgBouncer ends application_name with the client's port: each connection would be an application.
+CLIENT_PORT = re.compile(r"( - \S+):\d+$")
+SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute)")
+AUDITED = f'"file_name":"{trace.SOURCE}"'.encode()
+OPTIONS = (
+    *("--format=jsonlog", "--extension=html", "--outfile=-", "--quiet", "--title=Citadelle (UTC)"),
+    # Its formatter would part the entities.
+    "--no-prettify",
+)
+# It keeps each distinct query and message in memory.
+MEMORY = "1g"
+# Scripts, styles and fonts are in the page. No form: its own would post a plan to a public site.
+POLICY = (
+    "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; "
+    "img-src data:; font-src data:; form-action 'none'; base-uri 'none'"
+)
+
+
+@dataclass
+class Counts:
+    """What was given to pgBadger so far."""
+
+    lines: int = 0
+    slow: int = 0
+
+
+def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
+    """Yield a node's log since a moment, for one database or all; the node may be stopped."""
+    reader = trace._reader(cluster, node, start, '"timestamp"')  # noqa: SLF001  # the same log
+    with streams.command(reader) as stream:
+        yield from entries(stream, start, database)
+
+
+def entries(lines: Iterable[bytes], start: datetime, database: str) -> Iterator[dict[str, Any]]:
+    """Yield the lines to report on: not the audit trail, which has the values of parameters."""
+    first = f"{start:%Y-%m-%d %H:%M:%S}"
+    for line in lines:
+        if AUDITED in line:
+            continue
+        try:
+            entry = json.loads(line.decode(errors="replace"))
+        except ValueError:  # half a line, from a disk that was full
+            continue
+        if entry["timestamp"] >= first and database in ("", entry.get("dbname")):
+            yield entry
+
+
+def spool(found: Iterable[dict[str, Any]], file: IO[bytes], counts: Counts) -> None:
+    """Write lines as pgBadger may read them, and count them."""
+    for entry in found:
+        line = json.dumps(escaped(entry), ensure_ascii=False, separators=(",", ":"))
+        file.write(f"{line}\n".encode())
+        counts.lines += 1
+        counts.slow += bool(SLOW.match(entry.get("message", "")))
+
+
+def escaped(entry: dict[str, Any]) -> dict[str, Any]:
+    """Return what pgBadger reads of a line, where nothing that a client chose is markup."""
+    safe = {key: entry[key] for key in OURS if key in entry}
+    for key in (key for key in (*NAMES, *TEXTS) if key in entry):
+        text = html.escape(entry[key], quote=False).translate(IN_TEXT)
+        safe[key] = CLIENT_PORT.sub(r"\1", text).translate(IN_NAME) if key in NAMES else text
+    return safe
+
+
+def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
+    """Return the page of what was spooled; pgBadger runs on this machine, however long it takes."""
+    lines.seek(0)
+    alone = Confined(
+        compose.image(cluster, "tools"),
+        user=UID[Role.TOOLS],
+        options=[
+            *("--tmpfs=/tmp", f"--memory={MEMORY}", "--pids-limit=32", "--log-driver=none"),
+            # Whoever serves applications goes first (1024). As process 1 it would hear no Ctrl-C.
+            *("--cpu-shares=128", "--init", *labels(cluster)),
+        ],
+    )
+    argv = engine.command(*alone.argv("pgbadger", *OPTIONS, "-", interactive=True))
+    try:
+        with streams.command(argv, stdin=lines) as stream:
+            page = stream.read().decode(errors="replace")
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"pgBadger n'a pas fini : {error} Code 137, il manque de mémoire : réduisez --since, "
+            "ou donnez --base. Sinon, « invoke up » met son image à jour."
+        ) from None
+    return finished(page, head).encode()
+
+
+def finished(page: str, head: Head) -> str:
+    """Return pgBadger's page with our policy, and what the index of the reports reads."""
+    before, opening, rest = page.partition("<head>")
+    if not opening or "</html>" not in rest:
+        raise CitadelleError("pgBadger n'a pas écrit de page entière : réduisez --since.")
+    date = head.date.isoformat(timespec="seconds")
+    said = {"title": head.title, "date": date, "kept": "", "verdict": head.verdict}
+    tags = [
+        '<meta charset="utf-8">',
+        f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">',
+        *(f'<meta name="citadelle-{k}" content="{html.escape(v)}">' for k, v in said.items()),
+    ]
+    return "\n".join((before + opening, *tags, PIE.sub(_pie, rest)))
+
+
+def _pie(found: re.Match[str]) -> str:
+    """Write a chart's data again, as data."""
+    slices = [[label, float(value)] for label, value in SLICE.findall(found[2])]
+    return f"{found[1]}{json.dumps(slices)};"

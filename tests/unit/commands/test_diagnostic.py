@@ -1,0 +1,95 @@
+"""`invoke top` and `invoke pgbadger`, as far as they go without a cluster."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from invoke.context import Context
+from invoke.exceptions import Exit
+
+from citadelle.base import pages
+from citadelle.clients import postgres
+from citadelle.commands import diagnostic
+from citadelle.deploy import containers
+from citadelle.observe import pgbadger
+from tests.unit import factory
+
+BLOCKED = {
+    **{"pid": 840, "database": "DPI-Prod", "role": "app", "application": "guichet"},
+    **{"state": "active", "wait": "Lock:tuple", "seconds": 41, "blockers": [812]},
+    # LATIN1, and what would clear the screen.
+    "query": b"UPDATE t\n  SET a = '\xe9\x1b[2J'".hex(),
+}
+
+
+@pytest.fixture(autouse=True)
+def report(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    """Where it goes, for a cluster with one blocked session and one line in each log."""
+
+    def answer(_topology: object, _node: str, sql: str) -> str:
+        return json.dumps(["DPI-Prod", "app"] if "pg_database" in sql else BLOCKED) + "\n"
+
+    monkeypatch.setattr(diagnostic, "current_cluster", factory.cluster)
+    monkeypatch.setattr(postgres, "run_sql", answer)
+    monkeypatch.setattr(pages, "REPORTS", tmp_path)
+    monkeypatch.setattr(pgbadger, "read", lambda *_: [{"message": "checkpoint starting: time"}])
+    monkeypatch.setattr(pgbadger, "report", lambda *_: b"page")
+    return tmp_path / "pgbadger.html"
+
+
+def test_without_a_terminal_sessions_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
+    """With who blocks them; a query drives no terminal."""
+    diagnostic.top(Context(), node="pg1", base="DPI-Prod")
+
+    assert capsys.readouterr().out == (
+        "840 DPI-Prod app guichet : active depuis 41 s, bloquée par 812\n"
+        "    UPDATE t SET a = '\N{REPLACEMENT CHARACTER}\\u001b[2J'\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("node", "base", "said"),
+    [("etcd1", "", "Connus : pg1, pg2, pg3"), ("pg1", "dpi-prod", "Connues : DPI-Prod, app")],
+)
+def test_unknown_name_is_refused(node: str, base: str, said: str) -> None:
+    """It would look like a quiet one."""
+    with pytest.raises(Exit, match=said):
+        diagnostic.top(Context(), node=node, base=base)
+
+
+@pytest.mark.parametrize(("value", "warned"), [("", True), ("-1", True), ("0", False)])
+def test_missing_threshold_is_told(
+    monkeypatch: pytest.MonkeyPatch, value: str, warned: bool
+) -> None:
+    """A report without slow queries would say that there are none."""
+    cluster = factory.cluster(PG_SETTINGS=value and f"log_min_duration_statement={value}")
+    warnings: list[str] = []
+    monkeypatch.setattr(diagnostic, "current_cluster", lambda: cluster)
+    monkeypatch.setattr(diagnostic, "warn", warnings.extend)
+    diagnostic.pgbadger_(Context())
+
+    assert ("PG_SETTINGS" in "".join(warnings)) == warned
+
+
+def test_silent_machine_gives_an_incomplete_report(
+    monkeypatch: pytest.MonkeyPatch, report: Path
+) -> None:
+    """For the operator alone, even over one that others could read."""
+    report.touch(0o644)
+    monkeypatch.setattr(containers, "silent", lambda *_: ["pg3"])
+    with pytest.raises(Exit, match="incomplet : pg3") as ended:
+        diagnostic.pgbadger_(Context())
+
+    assert (ended.value.code, report.stat().st_mode & 0o777) == (1, 0o600)
+
+
+def test_empty_period_keeps_the_last_report(monkeypatch: pytest.MonkeyPatch, report: Path) -> None:
+    """And says why there is no new one."""
+    report.write_text("hier")
+    monkeypatch.setattr(pgbadger, "read", lambda *_: [])
+    with pytest.raises(Exit, match="Rien au journal"):
+        diagnostic.pgbadger_(Context(), base="ap")
+
+    assert report.read_text() == "hier"

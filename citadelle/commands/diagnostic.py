@@ -52,7 +52,8 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
         if sys.stdin.isatty() and sys.stdout.isatty():
             console.print(f"{node} : {KEYS}")
             finish(activity.follow(cluster, node, base))
-        sys.stdout.write("\n".join(map(str, found or [f"{node} : aucune session active."])) + "\n")
+        listing = "\n".join(map(str, found)) or f"{node} : aucune session active."
+        sys.stdout.write(f"{listing}\n")
 
 
 @task(

@@ -63,7 +63,7 @@ class Counts:
 
 def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
     """Yield a node's log since a moment, for one database or all; the node may be stopped."""
-    reader = trace._reader(cluster, node, start, '"timestamp"')  # noqa: SLF001  # the same log
+    reader = trace._reader(cluster, node, start, '"timestamp"')
     with streams.command(reader) as stream:
         yield from entries(stream, start, database)
 

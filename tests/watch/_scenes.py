@@ -349,6 +349,11 @@ SCENES = (
         },
     ),
     Scene("slot oublié", logical("pg1", idle="4000"), ("SlotLogiqueAbandonne",)),
+    Scene(
+        "slot oublié, Patroni muet par instants",
+        {patroni("primary", "pg1"): "1x22 stale " * 7, **logical("pg1", idle="4000")},
+        ("SlotLogiqueAbandonne",),
+    ),
     Scene("slot lu trop lentement", logical("pg1", retained=600 << 20), ("SlotLogiqueAbandonne",)),
     Scene("slot sans limite", logical("pg1", retained=2 * GIB, limit=0), ("SlotLogiqueAbandonne",)),
     Scene("slot invalidé", logical("pg1", idle="4000", retained=3 * GIB), ("SlotLogiquePerdu",)),

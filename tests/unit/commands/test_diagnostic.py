@@ -17,8 +17,14 @@ from citadelle.observe import pgbadger
 from tests.unit import factory
 
 BLOCKED = {
-    **{"pid": 840, "database": "DPI-Prod", "role": "app", "application": "guichet"},
-    **{"state": "active", "wait": "Lock:tuple", "seconds": 41, "blockers": [812]},
+    "pid": 840,
+    "database": "DPI-Prod",
+    "role": "app",
+    "application": "guichet",
+    "state": "active",
+    "wait": "Lock:tuple",
+    "seconds": 41,
+    "blockers": [812],
     # LATIN1, and what would clear the screen.
     "query": b"UPDATE t\n  SET a = '\xe9\x1b[2J'".hex(),
 }

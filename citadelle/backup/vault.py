@@ -89,7 +89,7 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
         shown = ", ".join(other[:3]) + (f" et {len(other) - 3} de plus" if other[3:] else "")
         raise CitadelleError(
             f"D'autres fichiers sont déjà ici ({shown}) : rien n'a été écrit. Ouvrez le coffre "
-            "dans un clone neuf, ou déplacez d'abord .env, machines.yml, build/ et les *.crt."
+            "dans un clone neuf, ou déplacez d'abord .env, les *.yml, build/ et les *.crt."
         )
     missing = [name for name in kept if name not in there]
     for name in missing:

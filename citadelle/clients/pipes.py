@@ -1,0 +1,61 @@
+"""A ``docker`` command fed and read at the same time, for more than memory holds."""
+
+from __future__ import annotations
+
+import subprocess
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from typing import IO
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+
+Feed = Callable[[IO[bytes]], None]
+# Of a message, which may quote a whole row.
+WIDTH = 300
+
+
+@contextmanager
+def through(
+    what: str, argv: Sequence[str], feed: Feed, heard: Callable[[str], None] = lambda _: None
+) -> Iterator[Iterable[bytes]]:
+    """Yield the lines of a command's output while ``feed`` writes its input.
+
+    ``heard`` gets each of its messages.
+
+    Raises:
+        CitadelleError: when it fails, with its last messages; else what ``feed`` raised.
+    """
+    pipe, said = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
+    process = subprocess.Popen(engine.command(*argv), stdin=pipe, stdout=pipe, stderr=pipe)
+    entry, output, messages = process.stdin, process.stdout, process.stderr
+    assert entry and output and messages  # noqa: S101, PT018  # asked for above
+
+    def write() -> None:
+        with suppress(BrokenPipeError), entry:  # its exit code tells why
+            feed(entry)
+
+    def listen() -> None:
+        for line in messages:
+            said.append(line.decode(errors="replace").rstrip()[:WIDTH])
+            heard(said[-1])
+
+    def lines() -> Iterator[bytes]:
+        yield from output
+        code = process.wait()
+        listening.result()
+        writing.result()
+        if code:
+            raise CitadelleError("\n".join((f"{what} a échoué :", *said)))
+
+    with ThreadPoolExecutor(2) as pool:
+        writing, listening = pool.submit(write), pool.submit(listen)
+        try:
+            yield lines()
+        finally:
+            process.kill()
+            process.wait()
+    output.close()
+    messages.close()

@@ -1,0 +1,147 @@
+"""The SQL that pg_dump writes, cut into statements as it comes. Pure."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from citadelle.base.errors import CitadelleError
+
+BLOCK = 1 << 18
+COMPLETE = b"-- PostgreSQL database dump complete"
+CUT = "Ce fichier s'arrête avant la fin d'un pg_dump : il est tronqué, ou n'en est pas un."
+# PostgreSQL manual, 4.1. pg_dump writes no /* comment */ outside of quotes.
+OPENING = re.compile(
+    rb"""--|[;'"]|(?<![\w$\x80-\xff])(?:[eE]'|\$(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?\$)"""
+)
+ESCAPED = re.compile(rb"(?:[^'\\]|\\.|'')*+'", re.DOTALL)
+QUOTED = re.compile(
+    r"""(?:"[^"]*")+|(?<![\w$])[eE]'(?:[^'\\]|\\.|'')*+'|(?:'[^']*')+"""
+    r"|(?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1",
+    re.DOTALL,
+)
+ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
+COPY = re.compile(rb"COPY .* FROM stdin;", re.DOTALL)
+# A name, in Statement.shape.
+NAME = r'(?:"_*"|\w+)'
+
+
+@dataclass(frozen=True)
+class Rows:
+    """Lines that follow a COPY; ``count`` leaves out the one that ends them."""
+
+    data: bytes
+    count: int
+
+
+@dataclass(frozen=True)
+class Statement:
+    """SQL up to its semicolon, or a line for psql. Each part of a rule or of BEGIN ATOMIC is one."""
+
+    text: str
+    codec: str = "utf-8"
+
+    @cached_property
+    def shape(self) -> str:
+        """The text with underscores for all that is quoted: no name passes for a keyword."""
+        return QUOTED.sub(lambda m: m[0][0] + "_" * (len(m[0]) - 2) + m[0][-1], self.text)
+
+    def match(self, pattern: str) -> re.Match[str] | None:
+        """Match the start of its shape."""
+        return re.match(pattern, self.shape, re.DOTALL)
+
+    def part(self, found: re.Match[str], group: int | str = 1) -> str:
+        """Return the text of a group, as it is written."""
+        return self.text[slice(*found.span(group))] if found[group] else ""
+
+    def names(self, found: re.Match[str], group: int | str = 1) -> list[str]:
+        """Return the names and strings of a group, without their quotes."""
+        words = re.compile(rf"{NAME}|'_*'").finditer(self.shape, *found.span(group))
+        return [_unquoted(self.part(word, 0)) for word in words]
+
+    def name(self, found: re.Match[str], group: int | str = 1) -> str:
+        """Return the only name of a group."""
+        return self.names(found, group)[0]
+
+    def replaced(self, found: re.Match[str], group: int | str, text: str) -> Statement:
+        """Return it with another text for a group."""
+        start, end = found.span(group)
+        return Statement(self.text[:start] + text + self.text[end:], self.codec)
+
+
+def _unquoted(word: str) -> str:
+    return word[1:-1].replace(word[0] * 2, word[0]) if word[0] in "'\"" else word
+
+
+def read(source: Iterable[bytes]) -> Iterator[Statement | Rows]:
+    """Yield what the lines of a dump hold, but comments.
+
+    Raises:
+        CitadelleError: at the end, unless it is where pg_dump says that it has finished.
+    """
+    lines, codec, complete = iter(source), "utf-8", False
+    for first in lines:
+        line = first
+        while line := line.lstrip():
+            if line.startswith(b"--"):
+                complete |= line.rstrip() == COMPLETE
+                break
+            if line.startswith(b"\\"):
+                yield Statement(line.rstrip().decode(codec, "surrogateescape"), codec)
+                break
+            sql, line = _statement(line, lines)
+            complete = False
+            if found := ENCODING.fullmatch(sql):
+                codec = _codec(found[1].decode())
+            yield Statement(sql.decode(codec, "surrogateescape"), codec)
+            if COPY.fullmatch(sql):
+                yield from _rows(lines)
+    if not complete:
+        raise CitadelleError(CUT)
+
+
+def _codec(encoding: str) -> str:
+    try:
+        return codecs.lookup(encoding.replace("WIN", "cp")).name
+    except LookupError:  # SQL_ASCII: bytes stay as they are
+        return "utf-8"
+
+
+def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:
+    """Return the statement that a line begins, and what follows it on its last line."""
+    taken, at, quote = [], 0, b""
+    while True:
+        if quote and (end := _closed(line, at, quote)):
+            at, quote = end, b""
+        elif not quote and (found := OPENING.search(line, at)) and found[0] != b"--":
+            at, quote = found.end(), found[0]
+            if quote == b";":
+                return b"".join((*taken, line[:at])), line[at:]
+        else:
+            taken.append(line)
+            line, at = next(lines, b""), 0
+            if not line:
+                raise CitadelleError(CUT)
+
+
+def _closed(line: bytes, at: int, quote: bytes) -> int:
+    """Return where a quoted text ends; 0 if not on this line."""
+    if quote in (b"e'", b"E'"):
+        return found.end() if (found := ESCAPED.match(line, at)) else 0
+    return end + len(quote) if (end := line.find(quote, at)) >= 0 else 0
+
+
+def _rows(lines: Iterator[bytes]) -> Iterator[Rows]:
+    taken, size = [], 0
+    for line in lines:
+        taken.append(line)
+        if line in (b"\\.\n", b"\\.\r\n"):
+            yield Rows(b"".join(taken), len(taken) - 1)
+            return
+        if (size := size + len(line)) > BLOCK:
+            yield Rows(b"".join(taken), len(taken))
+            taken, size = [], 0
+    raise CitadelleError(CUT)

@@ -1,0 +1,176 @@
+"""A database copied to the primary, from any PostgreSQL of ours, by pg_dump.
+
+The source's superuser only reads: pg_dump runs none of a database's code. For the rest, loader.py.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+from itertools import chain
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
+from citadelle.clients import engine, pipes
+from citadelle.clients.jobs import MEBI
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import OPTIONS
+from citadelle.databases import declared, dump_text
+from citadelle.databases.dump_survey import Survey
+from citadelle.databases.filling import Filling, Outcome, Tell
+from citadelle.databases.loader import LOADER
+from citadelle.model.catalog import Database
+from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import conninfo, identifier, literal
+from citadelle.model.topology import Topology
+
+CREATION = f"""
+SELECT format('CREATE DATABASE {LOADER} TEMPLATE template0 ENCODING %L LC_COLLATE %L LC_CTYPE %L %s',
+  pg_encoding_to_char(encoding), datcollate, datctype, CASE datlocprovider
+    WHEN 'b' THEN format('LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', datlocale)
+    WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L', datlocale)
+      || coalesce(' ICU_RULES ' || quote_literal(daticurules), '')
+    ELSE 'LOCALE_PROVIDER libc' END) || '; REVOKE ALL ON DATABASE {LOADER} FROM PUBLIC;'
+FROM pg_database WHERE datname = current_database();
+"""  # noqa: S608  # ours
+# Not in a dump without rows.
+LARGE_OBJECTS = """
+SELECT DISTINCT format(CASE deptype WHEN 'o' THEN 'ALTER LARGE OBJECT 0 OWNER TO %I;'
+  ELSE 'GRANT ALL ON LARGE OBJECT 0 TO %I;' END, pg_get_userbyid(refobjid))
+FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
+WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
+"""
+# Who enters the database, and with which settings; no role is every role.
+ENTRY = """
+SELECT json_build_array(
+  ARRAY(SELECT json_build_array(rolname, privilege_type) FROM aclexplode(datacl)
+    JOIN pg_roles r ON r.oid = grantee WHERE NOT rolsuper),
+  ARRAY(SELECT json_build_array(rolname, unnest(setconfig)) FROM pg_db_role_setting
+    LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid))
+FROM pg_database d WHERE datname = current_database();
+"""
+# The data, and as much for the WAL that writes it.
+ROOM = 2
+
+
+@dataclass(frozen=True)
+class Source:
+    """A database in a container of the pg image, and how its superuser enters from inside it.
+
+    ``container`` is a ``Located`` name when on another machine; ``account`` is the system's user
+    there, the container's own when empty.
+    """
+
+    container: str
+    database: str
+    user: str = "postgres"
+    host: str = "/run/postgresql"
+    port: int = 5432
+    account: str = ""
+
+    @classmethod
+    def node(cls, topology: Topology, node: str, database: str) -> Source:
+        """Return a database of one of the cluster's nodes."""
+        s = topology.settings
+        return cls(topology.container(node), database, s.postgres_user, port=s.pg_port)
+
+    def argv(self, program: str, *options: str) -> list[str]:
+        """Return docker's arguments that run one of PostgreSQL's clients on it."""
+        place = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
+        who = [f"--user={self.account}"] if self.account else []
+        where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
+        return ["exec", "-i", *who, self.container, program, *where, f"--dbname={place}", *options]
+
+    def ask(self, sql: str) -> str:
+        """Return the rows of a query of the catalogue."""
+        argv = self.argv("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
+        return engine.docker(*argv, stdin=sql.encode()).strip()
+
+    def dump(self, *options: str) -> Iterator[bytes]:
+        """Yield the lines of its dump, in its own encoding."""
+        argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
+        with pipes.through("pg_dump", argv, lambda _: None) as lines:
+            yield from lines
+
+
+def copy(
+    cluster: Cluster,
+    source: Source,
+    target: Database,
+    tell: Tell,
+    *,
+    apart_from: Collection[str] | None = None,
+) -> Outcome:
+    """Create ``target.name`` on the primary, undeclared, as the source is; the source serves on.
+
+    It has the source's encoding, locale, contents, owners, grants and settings. What a superuser
+    owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The caller
+    holds the operator's lock.
+
+    With ``apart_from``, no role that exists owns anything in it or enters it but ``target.owner``,
+    and those named are granted nothing.
+
+    Raises:
+        CitadelleError: when anything would be missing; there is no such database then.
+    """
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    if target.name in declared.look(topology, leader).databases:
+        raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
+    require_room(topology, int(source.ask("SELECT pg_database_size(current_database());")))
+    tell("lecture des définitions")
+    others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
+    survey = Survey.of(dump_text.read(chain(others, source.dump("--schema-only"))))
+    same = apart_from is None
+    work = Filling(topology, leader, target, survey, same, True, apart_from or ())  # noqa: FBT003  # trusted
+    with work.filled(source.ask(CREATION), dump_text.read(_told(source.dump(), tell))) as outcome:
+        sql = entry(source, declared.look(topology, leader).roles) if same else ""
+        work.sql(f"{sql}ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+    return outcome
+
+
+def _told(lines: Iterable[bytes], tell: Tell) -> Iterator[bytes]:
+    done = due = 0
+    for line in lines:
+        if (done := done + len(line)) > due:
+            due = done + MEBI
+            tell(f"{count(done / MEBI)} Mio copiés")
+        yield line
+    tell("index, contraintes et statistiques")
+
+
+def entry(source: Source, roles: Collection[str]) -> str:
+    """Return SQL that opens the database of the load as another is, to these roles at most."""
+    rights, settings = json.loads(source.ask(ENTRY))
+    sql = "".join(
+        f"GRANT {right} ON DATABASE {LOADER} TO {identifier(role)};\n"
+        for role, right in rights
+        if role in roles
+    )
+    for role, setting in settings:
+        name, _, value = setting.partition("=")
+        items = [v.strip(' "') for v in value.split(",")] if name in declared.LISTS else [value]
+        if role is None or role in roles:
+            sql += f"ALTER ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER} "
+            sql += f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"
+    return sql
+
+
+def require_room(topology: Topology, size: int) -> None:
+    """Raise CitadelleError unless each node that answers has room for a database of this size."""
+    free: dict[str, int] = {}
+    for node in topology.pg:
+        try:
+            data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
+            said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
+        except CitadelleError:  # one that is down copies later
+            continue
+        free[node] = int(said.split()[-1])
+    for node, room in free.items():
+        # Nodes of one machine may share a disk.
+        sharing = sum(topology.machine(other) == topology.machine(node) for other in free)
+        if (needed := ROOM * size * sharing) > room:
+            raise CitadelleError(
+                f"Pas assez de place sur {node} : {count(room / MEBI)} Mio libres, "
+                f"{count(needed / MEBI)} Mio nécessaires. Rien n'a été touché."
+            )

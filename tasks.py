@@ -18,6 +18,7 @@ from citadelle.commands import (
     rolling,
     rotate,
     terminals,
+    transfers,
     tune,
     upgrade,
     vault,
@@ -65,6 +66,7 @@ GROUPS = {
     "db": (
         *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
         databases.db_slot,
+        *(transfers.db_load, transfers.db_clone, transfers.db_drop),
     ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),

@@ -17,7 +17,7 @@ from citadelle.model.quoting import identifier
 RIGHT = (
     r"(?P<verb>GRANT|REVOKE) (?P<rights>[A-Z,]+) ON (?P<kind>TABLE|SEQUENCE|FUNCTION|PROCEDURE|TYPE"
     rf"|SCHEMA|LANGUAGE|FOREIGN SERVER|FOREIGN DATA WRAPPER) (?P<object>{shapes.QUALIFIED})"
-    r'(?P<arguments>\([\w ,."\[\]]*\))? (?P<way>TO|FROM) '
+    r'(?P<arguments>\((?:"_*"|[\w ,.\[\]])*\))? (?P<way>TO|FROM) '
     rf"(?P<role>{NAME})(?P<option> WITH GRANT OPTION)?;$"
 )
 ALL_TABLES = (
@@ -25,7 +25,10 @@ ALL_TABLES = (
     r"(, publish_via_partition_root = true)?\);$"
 )
 IN_SCHEMA = rf"ALTER PUBLICATION ({NAME}) ADD TABLES IN SCHEMA ({NAME});$"
-EXISTING = rf"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) (?:IF NOT EXISTS )?({NAME})"
+EXISTING = (
+    r"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) "
+    rf"(?:IF NOT EXISTS )?({NAME})"
+)
 # pg_dump --clean, before anything is created.
 CLEANING = r"DROP |ALTER [^(]* DROP |SELECT pg_catalog.lo_unlink"
 
@@ -93,8 +96,13 @@ class Rewriter:
         if found := one.match(shapes.RELATION):
             self.relations.append(one.part(found))
         if found := one.match(rf"SET default_tablespace = ({NAME});"):
-            self.notes[f"Ce qui était dans le tablespace {one.part(found)} est avec le reste."] = None
+            self.notes[f"Ce qui était dans le tablespace {one.part(found)} est avec le reste."] = (
+                None
+            )
             return ""
+        return self._with_roles(one)
+
+    def _with_roles(self, one: Statement) -> str:
         if one.match("RESET SESSION AUTHORIZATION;|SET SESSION AUTHORIZATION DEFAULT;"):
             return self.roles.becoming()
         if found := one.match(shapes.ACTOR):

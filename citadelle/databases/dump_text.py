@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ QUOTED = re.compile(
     re.DOTALL,
 )
 ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
+SINGLE_BYTE = re.compile(r"LATIN(?:[1-9]|10)|WIN(?:866|874|125[0-8])|ISO_8859_[5-8]")
 COPY = re.compile(rb"COPY .* FROM stdin;", re.DOTALL)
 # A name, in Statement.shape.
 NAME = r'(?:"_*"|\w+)'
@@ -39,10 +39,15 @@ class Rows:
 
 @dataclass(frozen=True)
 class Statement:
-    """SQL up to its semicolon, or a line for psql. Each part of a rule or of BEGIN ATOMIC is one."""
+    """SQL up to a semicolon, be it inside a rule or BEGIN ATOMIC; or a line for psql."""
 
     text: str
     codec: str = "utf-8"
+
+    def __post_init__(self) -> None:
+        """Refuse a NUL: psql drops the rest of its line, with the quote that closes a name."""
+        if "\0" in self.text:
+            raise CitadelleError("Ce fichier n'est pas un pg_dump : son SQL contient un octet nul.")
 
     @cached_property
     def shape(self) -> str:
@@ -104,10 +109,8 @@ def read(source: Iterable[bytes]) -> Iterator[Statement | Rows]:
 
 
 def _codec(encoding: str) -> str:
-    try:
-        return codecs.lookup(encoding.replace("WIN", "cp")).name
-    except LookupError:  # SQL_ASCII: bytes stay as they are
-        return "utf-8"
+    """Return Python's name for it; with UTF-8, bytes that are something else stay as they are."""
+    return encoding.replace("WIN", "cp") if SINGLE_BYTE.fullmatch(encoding) else "utf-8"
 
 
 def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:

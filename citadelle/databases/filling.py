@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import declared, extensions, loader
+from citadelle.databases import declared, dump_text, extensions, loader
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
-from citadelle.databases.dump_text import Rows, Statement
 from citadelle.databases.loader import LOADER
 from citadelle.deploy import render
 from citadelle.model.catalog import FILE, Database, Extension
@@ -21,6 +20,7 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 Tell = Callable[[str], None]
+Lines = Generator[bytes, None, None]
 NOT_LOADED = {
     "dblink": "refusée ici, elle connecte n'importe qui n'importe où",
     "pgaudit": "Citadelle trace sans elle",
@@ -36,7 +36,7 @@ SELECT json_agg(json_build_array(key, rights)) FROM (
     ELSE '{}'::text[] END
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace WHERE proowner = 10 GROUP BY 1
   UNION ALL SELECT ARRAY[CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, nspname, relname],
-    CASE WHEN EXISTS (SELECT FROM pg_extension WHERE c.oid = ANY (extconfig) AND extname ~ '^postgis')
+    CASE WHEN c.oid IN (SELECT unnest(extconfig) FROM pg_extension WHERE extname ~ '^postgis')
       THEN CASE relkind WHEN 'S' THEN '{SELECT,USAGE,UPDATE}'::text[]
         ELSE '{SELECT,INSERT,UPDATE,DELETE}' END
     WHEN has_table_privilege('public', c.oid, 'SELECT') THEN '{SELECT}' ELSE '{}' END
@@ -115,25 +115,35 @@ class Filling:
             raise CitadelleError("\n  ".join(("Rien n'est chargé, car il manquerait :", *problems)))
 
     @contextmanager
-    def filled(self, creation: str, items: Iterable[Statement | Rows]) -> Iterator[Outcome]:
+    def filled(self, creation: str, lines: Lines, tell: Tell) -> Iterator[Outcome]:
         """Yield once the database ``LOADER``, which ``creation`` makes, is whole.
 
         The body gives it its name: what has not got one is removed.
         """
         self.check()
         loader.clear(self.topology, self.leader)
+
+        def items() -> Iterator[dump_text.Statement | dump_text.Rows]:
+            yield from dump_text.read(lines)
+            tell("index, contraintes et statistiques")
+
         try:
             roles = self._roles()
             loader.create_roles(self.topology, self.leader, roles)
             self.sql(creation, "postgres")
             rewriter = self._prepared(roles)
-            rows = loader.run(self.topology, self.leader, roles, rewriter.sql(items))
+            rows = loader.run(self.topology, self.leader, roles, rewriter.sql(items()))
             self._verify(rewriter, rows)
             self._finish(rewriter)
             yield Outcome(len(rewriter.relations), rows, (*self.notes, *rewriter.notes))
-        except BaseException:
+        except BaseException as error:
+            lines.close()
             with suppress(CitadelleError):  # a primary that is lost: the next load clears
                 loader.clear(self.topology, self.leader)
+            if isinstance(error, UnicodeError):
+                raise CitadelleError(
+                    "Un nom de ce dump n'est pas dans son encodage : pg_dump --encoding."
+                ) from None
             raise
         loader.clear(self.topology, self.leader)
 
@@ -146,7 +156,9 @@ class Filling:
         ours = {role for role in named if internal(s, role) or there.get(role)}
         barred = ours if self.same_roles else ours | (named & there.keys())
         merged = barred & found.owners | ours & {"postgres", s.postgres_user, "pg_database_owner"}
-        ignored = ({"citadelle_audit", *self.strangers} | (set() if self.trusted else ours)) - merged
+        ignored = (
+            {"citadelle_audit", *self.strangers} | (set() if self.trusted else ours)
+        ) - merged
         if given := sorted(merged & found.owners - ours):
             self.notes.append(f"Ce qui était à {', '.join(given)} est à {owner}.")
         if lost := sorted(ignored & ours - {"citadelle_audit"}):

@@ -59,7 +59,7 @@ AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) \\gexec
 
 
 def clear(topology: Topology, leader: str) -> None:
-    """Remove what a load left, killed or not, and the roles of dumps that nothing names any more."""
+    """Remove what a load left, killed or not, and the dumps' roles that nothing names."""
     declared = ", ".join(literal(role.name) for role in topology.settings.catalog.roles)
     run_sql(topology, leader, CLEARED.format(declared), seconds=CHECKPOINT_SECONDS)
 
@@ -91,8 +91,7 @@ def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> 
 
     def feed(entry: IO[bytes]) -> None:
         entry.write(f"{password}\n\\restrict {secrets.token_hex(32)}\n".encode())
-        for block in sql:
-            entry.write(block)
+        entry.writelines(sql)
         entry.write(LAST)
 
     def heard(message: str) -> None:

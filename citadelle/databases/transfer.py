@@ -6,7 +6,8 @@ The source's superuser only reads: pg_dump runs none of a database's code. For t
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 
@@ -16,7 +17,7 @@ from citadelle.clients import engine, pipes
 from citadelle.clients.jobs import MEBI
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import OPTIONS
-from citadelle.databases import declared, dump_text
+from citadelle.databases import declared, dump_files, dump_text
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.filling import Filling, Outcome, Tell
 from citadelle.databases.loader import LOADER
@@ -26,7 +27,8 @@ from citadelle.model.quoting import conninfo, identifier, literal
 from citadelle.model.topology import Topology
 
 CREATION = f"""
-SELECT format('CREATE DATABASE {LOADER} TEMPLATE template0 ENCODING %L LC_COLLATE %L LC_CTYPE %L %s',
+SELECT format(
+  'CREATE DATABASE {LOADER} TEMPLATE template0 ENCODING %L LC_COLLATE %L LC_CTYPE %L %s',
   pg_encoding_to_char(encoding), datcollate, datctype, CASE datlocprovider
     WHEN 'b' THEN format('LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', datlocale)
     WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L', datlocale)
@@ -49,6 +51,11 @@ SELECT json_build_array(
   ARRAY(SELECT json_build_array(rolname, unnest(setconfig)) FROM pg_db_role_setting
     LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid))
 FROM pg_database d WHERE datname = current_database();
+"""
+# Docker lets a command go on without its client, and pg_dump holds a lock on each table.
+ABANDONED = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE application_name = 'citadelle_copy' AND usename = current_user AND pid <> pg_backend_pid();
 """
 # The data, and as much for the WAL that writes it.
 ROOM = 2
@@ -78,6 +85,7 @@ class Source:
     def argv(self, program: str, *options: str) -> list[str]:
         """Return docker's arguments that run one of PostgreSQL's clients on it."""
         place = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
+        place += " application_name=citadelle_copy"
         who = [f"--user={self.account}"] if self.account else []
         where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
         return ["exec", "-i", *who, self.container, program, *where, f"--dbname={place}", *options]
@@ -90,8 +98,13 @@ class Source:
     def dump(self, *options: str) -> Iterator[bytes]:
         """Yield the lines of its dump, in its own encoding."""
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
-        with pipes.through("pg_dump", argv, lambda _: None) as lines:
-            yield from lines
+        try:
+            with pipes.through("pg_dump", argv, lambda _: None) as lines:
+                yield from lines
+        except BaseException:
+            with suppress(CitadelleError):  # the source may be what failed
+                self.ask(ABANDONED)
+            raise
 
 
 def copy(
@@ -122,21 +135,15 @@ def copy(
     others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
     survey = Survey.of(dump_text.read(chain(others, source.dump("--schema-only"))))
     same = apart_from is None
-    work = Filling(topology, leader, target, survey, same, True, apart_from or ())  # noqa: FBT003  # trusted
-    with work.filled(source.ask(CREATION), dump_text.read(_told(source.dump(), tell))) as outcome:
+    work = Filling(
+        topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
+    )
+    with work.filled(
+        source.ask(CREATION), dump_files.counted(source.dump(), tell), tell
+    ) as outcome:
         sql = entry(source, declared.look(topology, leader).roles) if same else ""
         work.sql(f"{sql}ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
-
-
-def _told(lines: Iterable[bytes], tell: Tell) -> Iterator[bytes]:
-    done = due = 0
-    for line in lines:
-        if (done := done + len(line)) > due:
-            due = done + MEBI
-            tell(f"{count(done / MEBI)} Mio copiés")
-        yield line
-    tell("index, contraintes et statistiques")
 
 
 def entry(source: Source, roles: Collection[str]) -> str:

@@ -1,0 +1,217 @@
+"""Whole databases: loaded from a pg_dump, cloned, dropped."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.apply import executor, planning
+from citadelle.apply.node_restart import Roll
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients.jobs import MEBI
+from citadelle.clients.patroni import Patroni
+from citadelle.commands.databases import declare, give_password, named
+from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
+from citadelle.databases import (
+    accounts,
+    declared,
+    dropping,
+    dump_files,
+    dump_text,
+    loader,
+    loading,
+    transfer,
+)
+from citadelle.databases.dump_survey import Survey
+from citadelle.databases.filling import Outcome
+from citadelle.model import catalog_edit, catalog_file
+from citadelle.model.catalog import Database, Profile
+from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import suffixed
+from citadelle.model.rules_catalog import SYSTEM_DATABASES
+from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
+
+AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
+
+
+@task(
+    name="load",
+    positional=["file"],
+    auto_shortflags=False,
+    help={
+        "file": "Ce qu'a écrit pg_dump : custom, directory, tar, SQL, ou SQL gzippé.",
+        "base": "Une nouvelle base, ou une base vide ; sinon le nom que dit le dump, ou le sien.",
+        "owner": "Le rôle d'une nouvelle base ; sinon, un rôle de son nom.",
+    },
+)
+def db_load(_c: Context, file: str, base: str = "", owner: str = "") -> None:
+    """Charger un pg_dump dans une nouvelle base, avec ses extensions et ses rôles.
+
+    Tout ou rien. Exemple : invoke db.load dpi.dump --base dpi
+    """
+    with operator(AGAIN), alone("db.load"):
+        dump_files.require(path := Path(file).expanduser())
+        cluster, steps = current_cluster(), Steps()
+        topology, leader = cluster.topology, Patroni(cluster).require_leader()
+        keys: dict[str, object] = {"owner": named(owner) if owner else ""}
+        if base:  # before a long reading
+            _target(cluster, leader, named(base), keys)
+        with (
+            steps.step("Lecture du dump") as tell,
+            closing(dump_files.lines(topology, leader, path, tell)) as sql,
+        ):
+            survey = Survey.of(dump_text.read(sql))
+        name = named(base or survey.name or path.resolve().name.partition(".")[0])
+        if new := name not in cluster.settings.databases:
+            keys |= loading.declaration(name, survey)
+        target = _target(cluster, leader, name, keys)
+        with steps.step(f"Chargement de « {plain(name)} »") as tell:
+            sql = dump_files.lines(topology, leader, path, tell)
+            outcome = loading.load(topology, leader, target, survey, sql, tell)
+        _serve(cluster, target, keys if new else {}, outcome)
+
+
+@task(
+    name="clone",
+    positional=["source", "name"],
+    help={"source": "La base à copier.", "name": "Le nom de la copie, et de son rôle."},
+)
+def db_clone(_c: Context, source: str, name: str) -> None:
+    """Copier une base, qui continue de servir ; la copie a son propre rôle.
+
+    Exemple : invoke db.clone dpi dpi_recette
+    """
+    with operator(AGAIN), alone("db.clone"):
+        cluster, source, name = current_cluster(), named(source), named(name)
+        s, leader = cluster.settings, Patroni(cluster).require_leader()
+        there = declared.look(cluster.topology, leader).databases
+        if source in SYSTEM_DATABASES or source not in there:
+            raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
+        if name in s.databases:
+            raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
+        one = s.catalog.database(source) if source in s.databases else Database(source, source)
+        target = _target(cluster, leader, name, keys := _like(one))
+        theirs = [*map(one.holder, Profile), *(suffixed(one.owner, e) for e in (SECOND, READER))]
+        with Steps().step(f"Copie de « {plain(source)} »") as tell:
+            origin = transfer.Source.node(cluster.topology, leader, source)
+            outcome = transfer.copy(cluster, origin, target, tell, apart_from=theirs)
+        _serve(cluster, target, keys, outcome)
+
+
+def _like(one: Database) -> dict[str, object]:
+    """Return a clone's keys: its source's, but for the owner, the slots and the reserved pool."""
+    return {
+        "encoding": one.encoding,
+        "locale": one.locale,
+        "extensions": {extension.name: extension.schema or None for extension in one.extensions},
+        "settings": dict(one.settings),
+        "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
+        "servers": {
+            v.name: {"database": v.database, "address": v.address, "port": v.port}
+            for v in one.servers
+        },
+        **{
+            key: [*dict.fromkeys(table for table, given in one.audited if rights in given)]
+            for key, rights in catalog_file.AUDITED.items()
+        },
+    }
+
+
+def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]) -> Database:
+    """Return the database to fill; CitadelleError if it could not be filled, or declared after."""
+    topology, s = cluster.topology, cluster.settings
+    given = {key: value for key, value in keys.items() if value}
+    loader.clear(topology, leader)
+    found = declared.look(topology, leader)
+    if name in s.databases:
+        target = s.catalog.database(name)
+        if given.get("owner", target.owner) != target.owner:
+            raise CitadelleError(f"« {name} » est à « {target.owner} » : ôtez --owner.")
+        if name in found.databases:
+            loading.require_empty(topology, leader, name)
+    else:
+        if name in (*SYSTEM_DATABASES, *WORKLOAD_DATABASES):
+            raise CitadelleError(f"« {name} » est réservé au cluster : prenez un autre nom.")
+        future = catalog_edit.added(cluster, name, given)[1]
+        if name in found.databases:
+            raise CitadelleError(
+                f"PostgreSQL a déjà une base « {name} », non déclarée : « invoke db.add » la "
+                "déclare, « invoke db.drop » la supprime."
+            )
+        if "owner" not in given and name in found.roles:
+            raise CitadelleError(
+                f"PostgreSQL a déjà un rôle « {name} » : prenez un autre nom de base, ou dites à "
+                "qui elle sera (db.load --owner)."
+            )
+        declared.check(future.topology, leader)
+        target = future.settings.catalog.database(name)
+    planning.refuse_pending(cluster)
+    return target
+
+
+def _serve(cluster: Cluster, one: Database, keys: Mapping[str, object], outcome: Outcome) -> None:
+    """Declare a database that is whole, and say how to enter it."""
+    warn(outcome.notes)
+    try:
+        cluster = declare(cluster, one.name, keys)
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{error}\n« {one.name} » est chargée : « invoke db.add » finit de l'ouvrir."
+        ) from None
+    console.print(
+        plain(
+            f"« {one.name} » est prête. Tables, vues et séquences : {count(outcome.relations)} ;"
+        ),
+        f"lignes copiées : {count(outcome.rows)}.",
+    )
+    if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), one.owner):
+        console.print(plain(f"« {one.owner} » garde son mot de passe."))
+    else:
+        give_password(cluster, one.name, one.owner)
+
+
+@task(
+    name="drop",
+    positional=["name"],
+    help={"name": "La base.", "yes": "Ne pas demander de confirmation."},
+)
+def db_drop(_c: Context, name: str, yes: bool = False) -> None:
+    """Supprimer une base ET SES DONNÉES, ses slots et ses rôles, après confirmation."""
+    with operator("la même commande finit la suppression"), alone("db.drop"):
+        cluster, name = current_cluster(), named(name)
+        if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
+            raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
+        leader = Patroni(cluster).require_leader()
+        one = dropping.look(cluster.topology, leader, name)
+        if listed := name in cluster.settings.databases:
+            catalog_edit.removed(cluster, name)
+            if not one.begun:
+                planning.refuse_pending(cluster)
+        console.print(plain(_described(one)), soft_wrap=True)
+        if not yes:
+            confirm(f"Tapez « {name} » pour la supprimer : ", name, "Rien n'a été supprimé.")
+        dropping.begin(cluster.topology, leader, one)
+        if listed:
+            cluster = catalog_edit.remove(cluster, name)
+        if one.applied:
+            executor.online(Roll(cluster))
+        gone, left = dropping.finish(cluster.topology, Patroni(cluster).require_leader(), one)
+        lines = [f"« {name} » n'existe plus."]
+        lines += [f"Rôles supprimés : {', '.join(gone)}."] if gone else []
+        lines += [f"Rôles gardés, qui servent ailleurs : {', '.join(left)}."] if left else []
+        console.print(plain("\n".join(lines)), soft_wrap=True)
+
+
+def _described(one: dropping.Doomed) -> str:
+    if one.size is None:
+        return f"« {one.name} » n'est plus dans PostgreSQL : restent sa déclaration ou ses rôles."
+    lines = [f"« {one.name} » : {count(one.size / MEBI)} Mio."]
+    lines += [f"Sessions, qui seront coupées : {', '.join(one.sessions) or 'aucune'}."]
+    lines += [f"Slots : {', '.join(one.slots)}."] if one.slots else []
+    return "\n".join(lines)

@@ -1,0 +1,108 @@
+"""A database dropped, with its slots and the roles that were there for it alone."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import declared, loader, slots
+from citadelle.databases.state import DATABASE, ROLE, SLOT
+from citadelle.model.catalog import Database, Profile
+from citadelle.model.quoting import identifier, literal, suffixed
+from citadelle.model.topology import Topology
+from citadelle.model.variables import READER, SECOND
+
+# Whose a database was is noted first: once it is neither declared nor there, nothing else says so.
+NOTED = """
+SET client_min_messages = warning;
+CREATE TABLE IF NOT EXISTS citadelle.dropping (name text, owner text, PRIMARY KEY (name, owner));
+"""
+LOOK = r"""
+SELECT json_build_object(
+  'size', (SELECT pg_database_size(oid) FROM pg_database WHERE datname = {name}),
+  'sessions', ARRAY(SELECT usename || ' (' || count(*) || ')' FROM pg_stat_activity
+    WHERE datname = {name} AND backend_type = 'client backend' GROUP BY usename ORDER BY 1),
+  'creators', ARRAY(SELECT pg_get_userbyid(grantee) FROM pg_database, aclexplode(datacl)
+    WHERE datname = {name} AND privilege_type = 'CREATE'),
+  'obstacles', ARRAY(SELECT 'un consommateur lit le slot ' || slot_name || ' : arrêtez-le'
+      FROM pg_replication_slots WHERE database = {name} AND active
+    UNION ALL SELECT 'la transaction préparée ' || gid || ' attend : ROLLBACK PREPARED'
+      FROM pg_prepared_xacts WHERE database = {name}
+    UNION ALL SELECT 'elle suit un serveur (' || subname || ') : « invoke db.import --abandon »'
+      FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = {name}));
+SELECT format('SELECT json_agg(owner) FROM citadelle.dropping WHERE name = %L', {name})
+WHERE to_regclass('citadelle.dropping') IS NOT NULL \gexec
+"""
+UNUSED = """
+SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles r WHERE rolname IN ({})
+AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid);
+"""
+
+
+@dataclass(frozen=True)
+class Doomed:
+    """A database before it is dropped.
+
+    No ``size`` when it is not there; ``applied`` while the cluster's files may still name it;
+    ``begun`` when an earlier command did not finish.
+    """
+
+    name: str
+    size: int | None
+    sessions: list[str]
+    slots: list[str]
+    owners: set[str]
+    applied: bool
+    begun: bool
+
+
+def look(topology: Topology, leader: str, name: str) -> Doomed:
+    """Return what would go; CitadelleError when there is nothing, or something holds it."""
+    s, found = topology.settings, declared.look(topology, leader)
+    first, _, second = run_sql(topology, leader, LOOK.format(name=literal(name))).partition("\n")
+    there, noted = json.loads(first), json.loads(second.strip() or "[]")
+    applied = name in s.databases or (DATABASE, name) in found.applied or bool(noted)
+    if there["size"] is None and not applied:
+        raise CitadelleError(f"Pas une base : {name} (connues : {', '.join(s.databases)}).")
+    if there["obstacles"]:
+        raise CitadelleError("\n  ".join((f"« {name} » reste, car :", *there["obstacles"])))
+    owners = {role for role in there["creators"] if (ROLE, role) in found.applied}
+    owners |= {*noted, s.databases.get(name), found.applied.get((DATABASE, name), {}).get("owner")}
+    own = [slot for slot, one in found.slots.items() if one["database"] == name]
+    known = {*filter(None, owners)}
+    return Doomed(name, there["size"], there["sessions"], own, known, applied, bool(noted))
+
+
+def begin(topology: Topology, leader: str, one: Doomed) -> None:
+    """Note what :func:`finish` will need, should this command be killed."""
+    rows = ", ".join(f"({literal(one.name)}, {literal(owner)})" for owner in ("", *one.owners))
+    sql = f"{NOTED}INSERT INTO citadelle.dropping VALUES {rows} ON CONFLICT DO NOTHING;"  # noqa: S608  # literals
+    run_sql(topology, leader, sql)
+
+
+def finish(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], list[str]]:
+    """Drop a database that is no longer declared; return the roles that went, and those left."""
+    before = declared.look(topology, leader).roles.keys()
+    for slot in one.slots:
+        slots.drop(topology, leader, slot)
+    order = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
+    run_sql(topology, leader, order, seconds=CHECKPOINT_SECONDS)
+    serving = {role.name for role in topology.settings.catalog.roles}
+    roles = [Database(one.name).holder(profile) for profile in (Profile.READ, Profile.WRITE)]
+    roles += [
+        suffixed(o, end) for o in sorted(one.owners - serving) for end in (SECOND, READER, "")
+    ]
+    roles = [role for role in roles if role not in serving]
+    unused = json.loads(run_sql(topology, leader, UNUSED.format(", ".join(map(literal, roles)))))
+    keys = [(DATABASE, one.name), *((SLOT, slot) for slot in one.slots)]
+    sql = "".join(f"DROP ROLE {identifier(role)};\n" for role in unused)
+    sql += "".join(map(declared.forgetting, (*keys, *((ROLE, role) for role in unused))))
+    run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
+    loader.clear(topology, leader)
+    found = declared.look(topology, leader)
+    if one.name in found.databases or found.roles.keys() & unused:
+        raise CitadelleError(f"« {one.name} » ou ses rôles sont encore là : relancez.")
+    run_sql(topology, leader, f"DELETE FROM citadelle.dropping WHERE name = {literal(one.name)};")  # noqa: S608  # a literal
+    return sorted(before - found.roles.keys()), sorted(found.roles.keys() & {*roles, *one.owners})

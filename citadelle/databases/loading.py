@@ -1,0 +1,127 @@
+"""A pg_dump file loaded as a new database, or in the place of an empty one."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.postgres import run_sql
+from citadelle.databases import declared, extensions, transfer
+from citadelle.databases.dump_survey import Survey
+from citadelle.databases.filling import Filling, Lines, Outcome, Tell
+from citadelle.databases.loader import LOADER, REPLACED
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import FILE, Database
+from citadelle.model.quoting import identifier, literal, suffixed
+from citadelle.model.topology import Topology
+from citadelle.model.variables import READER
+
+# A few of the things that it holds, but for its extensions and what databases.yml gives it.
+CONTENTS = """
+WITH own (class, object) AS (
+  SELECT classid, objid FROM pg_depend
+  WHERE refclassid = 'pg_namespace'::regclass AND objid >= 16384
+    AND classid NOT IN ('pg_extension'::regclass, 'pg_default_acl'::regclass)
+  UNION SELECT tableoid, oid FROM pg_namespace WHERE nspname !~ '^(pg_|public$|information_schema$)'
+    AND oid NOT IN (SELECT extnamespace FROM pg_extension)
+  UNION SELECT 'pg_largeobject'::regclass, oid FROM pg_largeobject_metadata
+  UNION SELECT tableoid, oid FROM pg_user_mapping
+  UNION SELECT tableoid, oid FROM pg_publication)
+(SELECT pg_describe_object(class, object, 0) FROM own
+ WHERE NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, object, 'e'))
+ LIMIT 3)
+UNION ALL SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database()
+UNION ALL SELECT 'transaction ' || gid FROM pg_prepared_xacts WHERE database = current_database();
+"""
+# Where pg_dump --create writes the order of a database; the first that is there decides.
+LOCALES = ("ICU_LOCALE", "BUILTIN_LOCALE", "LOCALE", "LC_COLLATE")
+
+
+def require_empty(topology: Topology, leader: str, name: str) -> None:
+    """Raise CitadelleError when a database holds something."""
+    if found := run_sql(topology, leader, CONTENTS, database=name).splitlines():
+        raise CitadelleError(
+            f"« {name} » n'est pas vide ({', '.join(found)}…) : --base en nomme une autre."
+        )
+
+
+def declaration(name: str, survey: Survey) -> dict[str, object]:
+    """Return the keys of databases.yml for what a dump says of its database.
+
+    Raises:
+        CitadelleError: for an encoding or a locale that the file does not take.
+    """
+    locale = next(filter(None, map(survey.options.get, LOCALES)), "").removesuffix("@euro")
+    keys = {"encoding": survey.options.get("ENCODING", ""), "locale": locale}
+    if keys["encoding"] == "SQL_ASCII":
+        keys["locale"] = "C"
+    try:
+        one = catalog_edit.entry(name, {key: value for key, value in keys.items() if value})
+    except CitadelleError:
+        raise CitadelleError(
+            f"Ce dump est en {' et '.join(keys.values())}, que {FILE} ne prend pas : créez d'abord "
+            "la base (« invoke db.add --encoding --locale »)."
+        ) from None
+    settings = {}
+    for key, value in survey.settings.items():
+        with suppress(CitadelleError):  # `load` names it
+            settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
+    return {"encoding": one.encoding, "locale": one.locale, "settings": settings}
+
+
+def load(
+    topology: Topology,
+    leader: str,
+    target: Database,
+    survey: Survey,
+    sql: Lines,
+    tell: Tell,
+) -> Outcome:
+    """Create a database from a dump; one that is there, and empty, is replaced at the end.
+
+    Raises:
+        CitadelleError: when anything would be missing; nothing has changed then.
+    """
+    transfer.require_room(topology, survey.size)
+    known = {name for name, _ in target.settings}
+    left = [*(name for name in survey.settings if name not in known), *survey.role_settings]
+    notes = (
+        [f"Réglages non repris (voir settings, dans {FILE}) : {', '.join(left)}."] if left else []
+    )
+    if target.name in declared.look(topology, leader).databases:
+        # The dump's first, in its order and its schemas.
+        there = extensions.installed(topology, leader, target.name)
+        more = survey.extensions | there | survey.extensions
+        work = Filling(topology, leader, target, replace(survey, extensions=more), notes=notes)
+        empty = transfer.Source.node(topology, leader, target.name)
+        with work.filled(empty.ask(transfer.CREATION), sql, tell) as outcome:
+            _replace(work, empty)
+        return outcome
+    work = Filling(topology, leader, target, survey, notes=notes)
+    creation = declared.creation(topology.settings, replace(target, name=LOADER))
+    with work.filled(creation, sql, tell) as outcome:
+        work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+    return outcome
+
+
+def _replace(work: Filling, empty: transfer.Source) -> None:
+    """Exchange the two; nobody writes in the former between the last look and its end."""
+    topology, leader, one = work.topology, work.leader, work.target
+    name, reader = identifier(one.name), suffixed(one.owner, READER)
+    entry = transfer.entry(empty, declared.look(topology, leader).roles)
+    work.sql(entry, "postgres")
+    if f" TO {identifier(reader)};" in entry:
+        work.sql(declared.rights(one.owner, reader, writes=False))
+    sessions = f"pg_stat_activity WHERE datname = {literal(one.name)}"
+    ended = f"SELECT pg_terminate_backend(pid, 60000) FROM {sessions};\n"  # noqa: S608  # a literal
+    try:
+        work.sql(f"ALTER DATABASE {name} CONNECTION LIMIT 0;\n{ended}", "postgres")
+        require_empty(topology, leader, one.name)
+        work.sql(
+            f"{ended}BEGIN; ALTER DATABASE {name} RENAME TO {REPLACED}; "
+            f"ALTER DATABASE {LOADER} RENAME TO {name}; COMMIT;",
+            "postgres",
+        )
+    finally:
+        work.sql(f"ALTER DATABASE {name} CONNECTION LIMIT -1;", "postgres")

@@ -1,0 +1,212 @@
+"""Databases loaded from pg_dump's files, cloned and dropped, as an operator would."""
+# ruff: noqa: S608  # the names are the test's own
+
+from __future__ import annotations
+
+import gzip
+import io
+import re
+import subprocess
+import tarfile
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from citadelle.clients import engine
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import run_sql
+from citadelle.databases import declared, dropping
+from citadelle.databases.transfer import Source
+from citadelle.model import catalog_edit
+from citadelle.model.cluster import Cluster
+from tests.operator import invoke
+
+pytestmark = pytest.mark.disruptive
+
+CHIEF, READER = "marie.dupont", "l'été 24"
+TABLE = 'soins."l\'été ""24"""'
+ROLES = f'"{CHIEF}", "{READER}"'
+FORMATS = {
+    "custom": ["-Fc"],
+    "tar": ["-Ft"],
+    "plain": ["--create", "--clean"],
+    "gzip": ["-Z1", "--quote-all-identifiers"],
+    "ownerless": ["--no-owner", "--clean", "--if-exists"],
+}
+
+
+def sql(arena, text, database="postgres"):
+    """Run SQL as the superuser."""
+    leader = Patroni(arena).require_leader()
+    return run_sql(arena.topology, leader, text, database=database).strip()
+
+
+def state(arena):
+    """Return PostgreSQL's databases and roles, and the declared databases."""
+    found = declared.look(arena.topology, Patroni(arena).require_leader())
+    return {*found.databases}, {*found.roles}, {*Cluster.load(arena.home).settings.databases}
+
+
+def done(arena, *task, stdin=""):
+    """Run a task that must succeed."""
+    ended = invoke(arena.home, *task, stdin=stdin)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    return ended.stdout
+
+
+def refused(arena, *task, stdin=""):
+    """Run a task that must fail and change nothing."""
+    before, ended = state(arena), invoke(arena.home, *task, stdin=stdin)
+    assert ended.returncode == 2, ended.stdout + ended.stderr
+    assert state(arena) == before
+    return ended.stderr
+
+
+def entered(said, **changes):
+    """Connect by the last address that a command has shown, with the password that it gave."""
+    password = re.search(r"seule fois : (\S+)", said)[1]
+    address = re.findall(r"postgresql://\S+", said)[-1]
+    return psycopg.connect(address, password=password, autocommit=True, **changes)
+
+
+@pytest.fixture(scope="module")
+def dumps(arena, tmp_path_factory):
+    """One database of another server in each format; neither it nor its roles are left."""
+    folder = tmp_path_factory.mktemp("dumps")
+    sql(arena, f'CREATE ROLE "{CHIEF}"; CREATE ROLE "{READER}"; CREATE DATABASE ailleurs;')
+    names = f"\\set chief '{CHIEF}'\n\\set reader 'l''été 24'\n"
+    sql(arena, names + Path(__file__).with_name("_transfers.sql").read_text(), "ailleurs")
+    sql(arena, 'ALTER DATABASE ailleurs SET search_path = public, "Outils géo";')
+    source = Source.node(arena.topology, Patroni(arena).require_leader(), "ailleurs")
+    for kind, options in FORMATS.items():
+        (folder / kind).write_bytes(b"".join(source.dump(*options)))
+    script = 'd=/dev/shm/dump$$; pg_dump "$@" -Fd -f $d && tar -cC $d .; rm -r $d'
+    line = engine.command(*source.argv("sh"))
+    at = line.index("sh") + 1
+    packed = subprocess.check_output([*line[:at], "-c", script, "sh", *line[at:]])
+    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+        archive.extractall(folder / "directory", filter="data")
+    sql(arena, f"DROP DATABASE ailleurs WITH (FORCE); DROP ROLE {ROLES};")
+    return folder
+
+
+def assert_usable(said):
+    """The owner reads, writes and alters what came."""
+    with entered(said) as db:
+        assert db.execute(f"SELECT note FROM {TABLE} WHERE id = 1").fetchone() == ("\\.\n\\! é",)
+        added = f"INSERT INTO {TABLE} (v) VALUES ('[5,6]'::public.vector) RETURNING id"
+        assert db.execute(added).fetchone()[0] > 2
+        assert db.execute("SELECT *, public.two() FROM public.total").fetchone() == (50000, 2)
+        assert db.execute("SELECT lo_get(4242)").fetchone() == (b"image",)
+        assert db.execute("SELECT 1 FROM pg_stats WHERE tablename = 'acts_0'").fetchone()
+        db.execute(f"ALTER TABLE {TABLE} ADD COLUMN IF NOT EXISTS later int")
+
+
+@pytest.mark.parametrize("kind", [*FORMATS, "directory"])
+def test_a_dump_is_loaded_whole_and_dropped_whole(arena, dumps, kind):
+    """With its roles, in every format."""
+    before = state(arena)
+
+    assert_usable(done(arena, "db.load", str(dumps / kind), "--base", "DPI l'an"))
+    reads = f"SELECT has_table_privilege($${READER}$$, $${TABLE}$$, 'SELECT');"
+    assert sql(arena, reads, "DPI l'an") == "t"
+    assert "Mio" in done(arena, "db.drop", "DPI l'an", stdin="DPI l'an\n")
+    assert state(arena) == before
+
+
+def test_an_empty_database_is_filled_once_and_keeps_its_accounts(arena, dumps):
+    """Its passwords, its extensions, and what its reader may do."""
+    owner = done(arena, "db.add", "vide", "--locale", "C", "--extension", "citext")
+    reader = done(arena, "db.password", "vide", "--reader")
+    done(arena, "db.load", str(dumps / "custom"), "--base", "vide")
+
+    assert_usable(owner)
+    with entered(reader) as db:
+        assert db.execute("SELECT 'A'::citext = 'a' FROM public.total").fetchone() == (True,)
+        db.execute(f"SELECT FROM {TABLE}")
+    assert "pas vide" in refused(arena, "db.load", str(dumps / "custom"), "--base", "vide")
+    done(arena, "db.drop", "vide", "--yes")
+    assert not {"vide", "vide_lecture"} & state(arena)[1]
+
+
+@pytest.mark.parametrize(
+    ("added", "named"),
+    [
+        ("CREATE EXTENSION IF NOT EXISTS absente WITH SCHEMA public;", "PG_EXTENSIONS"),
+        ("CREATE EVENT TRIGGER espion ON sql_drop EXECUTE FUNCTION public.two();", "espion"),
+        ("\\! true", "commande de psql"),
+        ("SELECT 1 \\! true\n;", "backslash commands are restricted"),
+        (
+            "RESET ROLE; RESET SESSION AUTHORIZATION; RESET ROLE; COPY (SELECT) TO '/dev/null';",
+            "denied",
+        ),
+        ("GRANT ALL ON FUNCTION pg_catalog.pg_read_file(text) TO PUBLIC;", "pg_read_file"),
+        ("ALTER TABLE public.acts ADD CHECK (stay = 0);", "violated"),
+    ],
+)
+def test_a_dump_that_cannot_be_whole_leaves_nothing(arena, dumps, tmp_path, added, named):
+    """No database, no role, no declaration; the cause is named."""
+    text = gzip.decompress((dumps / "gzip").read_bytes()).decode()
+    end = "-- PostgreSQL database dump complete"
+    (tmp_path / "x.sql").write_text(text.replace(end, f"{added}\n{end}"))
+
+    assert named in refused(arena, "db.load", str(tmp_path / "x.sql"))
+
+
+@pytest.mark.parametrize("kind", ["custom", "plain", "gzip"])
+def test_a_truncated_dump_is_refused(arena, dumps, tmp_path, kind):
+    """Even plain SQL, which psql would load in part."""
+    whole = (dumps / kind).read_bytes()
+    (tmp_path / "x").write_bytes(whole[: len(whole) * 3 // 4])
+
+    assert re.search("tronqué|end of file", refused(arena, "db.load", str(tmp_path / "x")))
+
+
+def test_a_clone_and_its_source_share_no_account(arena, dumps):
+    """The source's session goes on, and the clone outlives the source."""
+    source = done(arena, "db.load", str(dumps / "custom"))
+    with entered(source) as serving:
+        clone = done(arena, "db.clone", "ailleurs", "recette")
+        assert serving.execute("SELECT earth() > 0").fetchone() == (True,)
+
+    assert_usable(clone)
+    for said, other in ((source, "recette"), (clone, "ailleurs")):
+        with pytest.raises(psycopg.OperationalError):
+            entered(said, dbname=other)
+    assert (
+        sql(arena, "SELECT count(*) FROM pg_auth_members WHERE member = 'recette'::regrole") == "0"
+    )
+    done(arena, "audit")
+    done(arena, "db.drop", "ailleurs", "--yes")
+    assert "ailleurs" not in state(arena)[1]
+    assert_usable(clone)
+    done(arena, "db.drop", "recette", "--yes")
+
+
+def test_nothing_is_dropped_by_mistake(arena):
+    """But an undeclared database is dropped, and so is one that has vanished."""
+    done(arena, "db.add", "gardee")
+
+    assert "Rien" in refused(arena, "db.drop", "gardee", stdin="oui\n")
+    for name in (arena.settings.app_database, "postgres", "template1", "inconnue"):
+        refused(arena, "db.drop", name, "--yes")
+    sql(arena, "CREATE DATABASE avant; GRANT CREATE ON DATABASE avant TO gardee;")
+    assert "gardés" in done(arena, "db.drop", "avant", "--yes")
+    sql(arena, "DROP DATABASE gardee WITH (FORCE);")
+    done(arena, "db.drop", "gardee", "--yes")
+    assert not {"avant", "gardee"} & set().union(*state(arena))
+
+
+def test_a_drop_that_was_killed_is_finished(arena):
+    """Its roles go, although nothing declares them any more."""
+    before = state(arena)
+    done(arena, "db.add", "coupee")
+    done(arena, "db.password", "coupee", "--second")
+    cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
+    dropping.begin(cluster.topology, leader, dropping.look(cluster.topology, leader, "coupee"))
+    declared.ensure(catalog_edit.remove(cluster, "coupee").topology, leader)
+    sql(arena, "DROP DATABASE coupee WITH (FORCE);")
+
+    done(arena, "db.drop", "coupee", "--yes")
+    assert state(arena) == before

@@ -1,0 +1,109 @@
+"""A dump's text: where its statements end, what it needs, and what an ordinary role is given."""
+
+from __future__ import annotations
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.databases import dump_text, loading
+from citadelle.databases.dump_rewrite import Rewriter, Roles
+from citadelle.databases.dump_survey import Survey
+
+END = "\n-- PostgreSQL database dump complete\n"
+ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
+RESERVED = {
+    ("FUNCTION", "pg_catalog", "pg_read_file"): (),
+    ("TABLE", "public", "spatial_ref_sys"): ("SELECT", "INSERT"),
+}
+
+
+def _read(text, encoding="utf-8"):
+    return dump_text.read((text + END).encode(encoding).splitlines(keepends=True))
+
+
+def _rewritten(text):
+    rewriter = Rewriter(ROLES, {("SCHEMA", "public")}, RESERVED)
+    return b"".join([*rewriter.sql(_read(text))][1:]).decode().strip(), rewriter
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "COMMENT ON TABLE t IS 'l''a;\nALTER TABLE t OWNER TO postgres;\n\\';",
+        "COMMENT ON TABLE t IS E'\\';\nALTER TABLE t OWNER TO postgres;\n''\\\\';",
+        "CREATE FUNCTION f() AS $_$ $$;\nALTER TABLE t OWNER TO postgres;\n\\! x\n$_$;",
+        'ALTER TABLE "a"";\n OWNER TO postgres;" OWNER TO "chef";',
+        "COPY t (a$b$) FROM stdin;\nALTER TABLE t OWNER TO postgres;\n'\n\\\\.\n\\.",
+    ],
+)
+def test_text_and_rows_stay_as_they_are(text):
+    """Whatever they look like."""
+    assert _rewritten(text)[0] == text
+    assert "postgres" not in Survey.of(_read(text)).owners
+
+
+@pytest.mark.parametrize(
+    ("text", "given"),
+    [
+        ("ALTER TABLE t OWNER TO postgres;", 'ALTER TABLE t OWNER TO "dpi";'),
+        ("GRANT ALL ON TABLE s.t TO monitoring;", ""),
+        ("CREATE POLICY p ON s.t TO postgres, b;", 'CREATE POLICY p ON s.t TO "dpi", "b";'),
+        ("SET SESSION AUTHORIZATION 'chef';", 'SET ROLE "chef";'),
+        ("SET SESSION AUTHORIZATION postgres;", 'SET ROLE "dpi";'),
+        ("DROP SCHEMA public;\nCREATE SCHEMA public;\n\\connect x", ""),
+    ],
+)
+def test_roles_are_those_of_this_cluster(text, given):
+    """And what is there already is left alone."""
+    assert _rewritten(text)[0] == given
+
+
+def test_a_file_opens_nothing_of_the_superuser():
+    """It would read the server's files, or have a trigger run by an extension's update."""
+    text = "GRANT ALL ON FUNCTION pg_catalog.pg_read_file(text) TO chef;\n"
+    given, rewriter = _rewritten(text + "GRANT ALL ON TABLE public.spatial_ref_sys TO chef;")
+
+    assert (given, len(rewriter.refused)) == ("", 1)
+    assert rewriter.later == ['GRANT SELECT,INSERT ON TABLE public.spatial_ref_sys TO "chef";']
+
+
+@pytest.mark.parametrize("text", ["", "SELECT 'a", "COPY t FROM stdin;\n1\n", END + "SELECT 1;"])
+def test_a_dump_must_reach_its_end(text):
+    """One cut between two statements would load without an error."""
+    with pytest.raises(CitadelleError, match="tronqué"):
+        Survey.of(dump_text.read(text.encode().splitlines(keepends=True)))
+
+
+def test_a_name_cannot_lose_its_closing_quote():
+    """Names of roles go into the superuser's SQL."""
+    with pytest.raises(CitadelleError, match="octet nul"):
+        Survey.of(_read('ALTER TABLE t OWNER TO "a\0";'))
+
+
+def test_each_obstacle_is_named():
+    """All at once, before anything is touched."""
+    text = (
+        "CREATE FUNCTION s.f(a text) RETURNS int\n    LANGUAGE c STRICT\n    AS 'x', 'y';\n"
+        "CREATE SUBSCRIPTION abo CONNECTION 'password=secret' PUBLICATION p;\n"
+        "CREATE EVENT TRIGGER citadelle_audit ON ddl_command_end EXECUTE FUNCTION f();\n"
+    )
+
+    assert Survey.of(_read(text)).obstacles == ["fonction s.f, en langage c", "souscription abo"]
+
+
+def test_the_database_is_declared_as_the_dump_says():
+    """Names are read in the dump's encoding; a setting that the file refuses is not written."""
+    text = (
+        "SET client_encoding = 'LATIN9';\n"
+        "CREATE DATABASE \"Été\" WITH ENCODING = 'LATIN9' LC_COLLATE = 'fr_FR@euro';\n"
+        "ALTER DATABASE \"Été\" SET search_path TO '$user', 'soins';\n"
+        "ALTER DATABASE \"Été\" SET session_preload_libraries TO 'x';"
+    )
+    survey = Survey.of(_read(text, "latin9"))
+
+    assert survey.name == "Été"
+    assert loading.declaration(survey.name, survey) == {
+        "encoding": "LATIN9",
+        "locale": "fr-FR",
+        "settings": {"search_path": "$user, soins"},
+    }

@@ -50,12 +50,10 @@ def through(
         if code:
             raise CitadelleError("\n".join((f"{what} a échoué :", *said)))
 
-    with ThreadPoolExecutor(2) as pool:
+    with output, messages, ThreadPoolExecutor(2) as pool:
         writing, listening = pool.submit(write), pool.submit(listen)
         try:
             yield lines()
         finally:
             process.kill()
             process.wait()
-    output.close()
-    messages.close()

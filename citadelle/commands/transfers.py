@@ -164,12 +164,9 @@ def _serve(cluster: Cluster, one: Database, keys: Mapping[str, object], outcome:
         raise CitadelleError(
             f"{error}\n« {one.name} » est chargée : « invoke db.add » finit de l'ouvrir."
         ) from None
-    console.print(
-        plain(
-            f"« {one.name} » est prête. Tables, vues et séquences : {count(outcome.relations)} ;"
-        ),
-        f"lignes copiées : {count(outcome.rows)}.",
-    )
+    rows = f" ; lignes copiées : {count(outcome.rows)}" if outcome.rows else ""  # not by INSERT
+    held = f"Tables, vues et séquences : {count(outcome.relations)}{rows}"
+    console.print(plain(f"« {one.name} » est prête. {held}."), soft_wrap=True)
     if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:

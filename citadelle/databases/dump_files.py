@@ -99,7 +99,7 @@ def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Iterator[b
 
 
 @contextmanager
-def _opened(path: Path, progress: _Progress) -> Iterator[io.BufferedReader]:
+def _opened(path: Path, progress: _Progress) -> Iterator[io.BufferedReader[Any]]:
     with progress.open(path) as file:
         if file.peek(len(GZIP)).startswith(GZIP):
             with io.BufferedReader(cast("io.RawIOBase", gzip.open(file)), jobs.MEBI) as plain:

@@ -115,7 +115,8 @@ def _codec(encoding: str) -> str:
 
 def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:
     """Return the statement that a line begins, and what follows it on its last line."""
-    taken, at, quote = [], 0, b""
+    taken: list[bytes] = []
+    at, quote = 0, b""
     while True:
         if quote and (end := _closed(line, at, quote)):
             at, quote = end, b""

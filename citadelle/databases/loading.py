@@ -63,7 +63,7 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
             f"Ce dump est en {' et '.join(keys.values())}, que {FILE} ne prend pas : créez d'abord "
             "la base (« invoke db.add --encoding --locale »)."
         ) from None
-    settings = {}
+    settings: dict[str, str] = {}
     for key, value in survey.settings.items():
         with suppress(CitadelleError):  # `load` names it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)

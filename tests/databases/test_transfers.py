@@ -13,6 +13,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
@@ -20,7 +21,7 @@ from citadelle.databases import declared, dropping
 from citadelle.databases.transfer import Source
 from citadelle.model import catalog_edit
 from citadelle.model.cluster import Cluster
-from tests.operator import invoke
+from tests.operator import invoke, started
 
 pytestmark = pytest.mark.disruptive
 
@@ -161,6 +162,22 @@ def test_a_truncated_dump_is_refused(arena, dumps, tmp_path, kind):
     (tmp_path / "x").write_bytes(whole[: len(whole) * 3 // 4])
 
     assert re.search("tronqué|end of file", refused(arena, "db.load", str(tmp_path / "x")))
+
+
+def test_a_killed_load_is_cleared_by_the_next(arena, dumps, tmp_path):
+    """Its session, its database and the roles that it had made."""
+    before, end = state(arena), "-- PostgreSQL database dump complete"
+    text = gzip.decompress((dumps / "gzip").read_bytes()).decode()
+    (tmp_path / "x.sql").write_text(text.replace(end, f"SELECT pg_sleep(3600);\n{end}"))
+    who = "SELECT usename FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600);';"
+    with started(arena.home, "db.load", str(tmp_path / "x.sql")):
+        wait_until(lambda: None if sql(arena, who) else "pas commencé", "Chargement", 300)
+
+    assert sql(arena, who) == "citadelle_load"
+    assert "x" not in state(arena)[0]
+    assert "Rôles créés" in done(arena, "db.load", str(dumps / "gzip"), "--base", "x")
+    done(arena, "db.drop", "x", "--yes")
+    assert state(arena) == before
 
 
 def test_a_clone_and_its_source_share_no_account(arena, dumps):

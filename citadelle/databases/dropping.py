@@ -26,6 +26,8 @@ SELECT json_build_object(
     WHERE datname = {name} AND backend_type = 'client backend' GROUP BY usename ORDER BY 1),
   'creators', ARRAY(SELECT pg_get_userbyid(grantee) FROM pg_database, aclexplode(datacl)
     WHERE datname = {name} AND privilege_type = 'CREATE'),
+  'holders', ARRAY(SELECT pg_get_userbyid(grantee) FROM pg_database, aclexplode(datacl)
+    WHERE datname = {name} AND pg_get_userbyid(grantee) ~ ':read-(only|write)$'),
   'obstacles', ARRAY(SELECT 'un consommateur lit le slot ' || slot_name || ' : arrêtez-le'
       FROM pg_replication_slots WHERE database = {name} AND active
     UNION ALL SELECT 'la transaction préparée ' || gid || ' attend : ROLLBACK PREPARED'
@@ -54,6 +56,7 @@ class Doomed:
     sessions: list[str]
     slots: list[str]
     owners: set[str]
+    holders: set[str]
     applied: bool
     begun: bool
 
@@ -72,7 +75,9 @@ def look(topology: Topology, leader: str, name: str) -> Doomed:
     owners |= {*noted, s.databases.get(name), found.applied.get((DATABASE, name), {}).get("owner")}
     own = [slot for slot, one in found.slots.items() if one["database"] == name]
     known = {*filter(None, owners)}
-    return Doomed(name, there["size"], there["sessions"], own, known, applied, bool(noted))
+    # The former state of a database has the profiles of another name.
+    holders = {*there["holders"], *map(Database(name).holder, (Profile.READ, Profile.WRITE))}
+    return Doomed(name, there["size"], there["sessions"], own, known, holders, applied, bool(noted))
 
 
 def begin(topology: Topology, leader: str, one: Doomed) -> None:
@@ -89,8 +94,10 @@ def finish(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], lis
         slots.drop(topology, leader, slot)
     order = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
     run_sql(topology, leader, order, seconds=CHECKPOINT_SECONDS)
-    serving = {role.name for role in topology.settings.catalog.roles}
-    roles = [Database(one.name).holder(profile) for profile in (Profile.READ, Profile.WRITE)]
+    catalog = topology.settings.catalog
+    serving = {role.name for role in catalog.roles}
+    serving |= {other.holder(profile) for other in catalog.databases for profile in Profile}
+    roles = sorted(one.holders)
     roles += [
         suffixed(o, end) for o in sorted(one.owners - serving) for end in (SECOND, READER, "")
     ]

@@ -100,6 +100,14 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
     return True
 
 
+def again(topology: Topology, leader: str, one: Database) -> None:
+    """Set up one database that has been replaced, whatever else differs or is in conflict."""
+    s, found = topology.settings, look(topology, leader)
+    holders = {one.holder(profile) for profile in state.profiles(s, one)} - found.roles.keys()
+    run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
+    _database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
+
+
 def creation(s: Settings, one: Database) -> str:
     """Return SQL that makes a database, empty and closed to all.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -23,7 +24,7 @@ SESSION = """
 SET search_path = pg_catalog, pg_temp; SET temp_file_limit = -1; SET statement_timeout = 0;
 SET transaction_timeout = 0; SET lock_timeout = 0; SET default_transaction_read_only = off;
 """
-DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2;"
+DATABASES = "SELECT json_agg(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2;"
 DEFAULT_CHANGED = """(SELECT datcollversion <> pg_database_collation_actual_version(oid)
   FROM pg_database WHERE datname = current_database())"""
 NAMED_CHANGED = """(k.collencoding IN (-1, pg_char_to_encoding(getdatabaseencoding()))
@@ -70,9 +71,14 @@ def on_primary(cluster: Cluster) -> Ask:
     return lambda sql, name: postgres.run_sql(topology, leader, sql, database=name, seconds=SECONDS)
 
 
+def databases(ask: Ask) -> list[str]:
+    """Return those that can be entered."""
+    return list(json.loads(ask(DATABASES, "postgres")))
+
+
 def changed(ask: Ask) -> list[str]:
     """Return the databases whose collations have another version than their indexes."""
-    names = ask(DATABASES, "postgres").splitlines()
+    names = databases(ask)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         said = pool.map(partial(ask, SESSION + CHANGED), names)
     return [name for name, answer in zip(names, said, strict=True) if answer.strip() == "t"]

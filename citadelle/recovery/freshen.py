@@ -25,7 +25,7 @@ def run(ask: Ask, tell: Callable[[str], None]) -> tuple[list[str], list[str]]:
     """
     indexes: list[str] = []
     others: list[str] = []
-    for name in ask(collations.DATABASES, "postgres").splitlines():
+    for name in collations.databases(ask):
         indexes += collations.rebuild(ask, name, tell, upgraded=True)
         extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
         # Statistics call the functions of indexes too; those left out come with autovacuum.

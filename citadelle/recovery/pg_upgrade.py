@@ -10,9 +10,11 @@ from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
+from citadelle.databases import collations, state
 from citadelle.model import tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located
+from citadelle.model.quoting import literal
 from citadelle.recovery.copies import PRIVATE
 from citadelle.recovery.relaunch import LEFT
 
@@ -37,11 +39,13 @@ chown --reference={PGDATA} {NEXT}
 # $1 and $2: the versions, $3: the superuser. No password: nobody else is in this container. Modules
 # that PostgreSQL takes at its start only are named, as are slots, which may be logical.
 # $4 to $7: slots, prepared transactions, locks and connections. The last three as the cluster has
-# them: Patroni starts with no less than the control file says.
+# them: Patroni starts with no less than the control file says. $8: the modules. TimescaleDB
+# runs no job meanwhile; pg_cron needs no loading under pg_upgrade, and so runs none.
 UPGRADE = f"""
 cd /tmp
 echo 'local all all trust' > hba
-printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = 'pg_stat_statements,pgaudit'" \\
+printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = '$8'" \\
+  'timescaledb.max_background_workers = 0' \\
   'wal_level = logical' "max_replication_slots = $4" "max_prepared_transactions = $5" \\
   "max_locks_per_transaction = $6" "max_connections = $7" > server.conf
 old=/usr/lib/postgresql/$1/bin new=/usr/lib/postgresql/$2/bin
@@ -57,6 +61,20 @@ $new/pg_upgrade --link --jobs=2 --username="$3" --socketdir=/tmp \\
   }}
 """
 TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {LEFT}; mv {NEXT} {PGDATA}; rm -rf {LEFT}; fi"
+TRIGGER = "SELECT true FROM pg_event_trigger WHERE evtname = 'citadelle_audit';"
+# Without its digest, a database is set up again by the `up` that ends the change, or undoes it.
+STALE = "UPDATE citadelle.declared SET spec = spec - 'sql' WHERE (kind, name) = ({}, {});"
+
+
+def drop_triggers(ask: collations.Ask) -> None:
+    """Drop the trigger of traced tables; they stay traced.
+
+    pg_upgrade would create it without its function, which is in pg_catalog (base.sql.j2).
+    """
+    for name in collations.databases(ask):
+        if ask(TRIGGER, name).strip():
+            ask(STALE.format(literal(state.DATABASE), literal(name)), "postgres")
+            ask("DROP EVENT TRIGGER citadelle_audit;", name)
 
 
 @dataclass(frozen=True)
@@ -85,7 +103,8 @@ class Files:
             tuning.count(s, n) for n in ("max_prepared_transactions", "max_locks_per_transaction")
         )
         room = (slots, *counts, s.pg_max_connections)
-        words = ("upgrade", before, after, s.postgres_user, *map(str, room))
+        modules = ("pg_stat_statements", "pgaudit", *({"timescaledb"} & {*s.preloaded}))
+        words = ("upgrade", before, after, s.postgres_user, *map(str, room), ",".join(modules))
         try:
             container.run("sh", "-euc", UPGRADE, *words, seconds=SECONDS)
         finally:

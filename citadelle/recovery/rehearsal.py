@@ -16,7 +16,7 @@ from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.recovery import freshen, target, upgrade
 from citadelle.recovery.copies import Copy
-from citadelle.recovery.pg_upgrade import Files
+from citadelle.recovery.pg_upgrade import Files, drop_triggers
 
 UPGRADED, FRESHENED = "pg_upgrade", "Index de textes, extensions, statistiques"
 
@@ -56,6 +56,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
         volumes.refuse_full(image, volume, size, "La copie d'essai y va : faites de la place.")
         copy.start(plan)
         copy.wait(steps)
+        drop_triggers(copy.sql)
         copy.stop()
         with steps.step(UPGRADED):
             data = Files(new, image, volume)

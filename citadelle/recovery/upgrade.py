@@ -25,7 +25,7 @@ from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.observe import major, status
 from citadelle.observe.major import Change, Stage
 from citadelle.recovery import freshen, relaunch
-from citadelle.recovery.pg_upgrade import Files
+from citadelle.recovery.pg_upgrade import Files, drop_triggers
 from citadelle.recovery.relaunch import LEFT
 
 FORMER = f"{DATA}/avant-version"
@@ -191,6 +191,7 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
         image = cluster.topology.there(images.name(cluster.topology, "pg"), kept)
         advice = "Les données de maintenant y sont gardées : faites de la place."
         volumes.refuse_full(image, f"{cluster.name}_data-{kept}", size, advice)
+    drop_triggers(collations.on_primary(cluster))
     return Change(before, version, leader, kept, datetime.now(UTC).isoformat(timespec="seconds"))
 
 

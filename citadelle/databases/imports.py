@@ -7,6 +7,7 @@ What the former server answers is data, never a part of what is run here.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 import time
@@ -216,8 +217,15 @@ class Import:
 
     @property
     def _slot(self) -> str:
-        """Under what name the former server remembers how far this database is."""
-        return f"{THERE}_{self.database}"
+        """Under what name the former server remembers how far this database is.
+
+        A slot's name has only small letters, digits and « _ ».
+        """
+        name = f"{THERE}_{self.database}"
+        if re.fullmatch(r"[a-z0-9_]{1,63}", name):
+            return name
+        digest = hashlib.sha256(self.database.encode()).hexdigest()[:8]
+        return f"{re.sub(r'[^a-z0-9]', '_', name.lower())[:54]}_{digest}"
 
     def _state(self) -> tuple[int, int, int]:
         """Return how many tables there are, how many follow, and how often PostgreSQL refused."""

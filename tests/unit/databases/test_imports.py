@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from citadelle.base.errors import CitadelleError
@@ -16,3 +18,13 @@ def test_position_is_one(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
     with pytest.raises(CitadelleError, match="autre chose"):
         Import(factory.cluster(), "pg1", "app")._position()
+
+
+def test_any_database_has_a_slot_of_its_own() -> None:
+    """PostgreSQL takes few letters there; a name that an import under way has stays."""
+    names = ("dossiers", "DPI-Prod", "dpi_prod", "dpi-prod", "l'été", "a" * 63, "a" * 62)
+    slots = [Import(factory.cluster(), "pg1", name)._slot for name in names]
+
+    assert slots[0] == "citadelle_dossiers"
+    assert len({*slots}) == len(names)
+    assert all(re.fullmatch("[a-z0-9_]{1,63}", slot) for slot in slots)

@@ -136,8 +136,7 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
 def doctor(_c: Context) -> None:
     """Dire quoi faire ensuite, le plus urgent d'abord, et pourquoi.
 
-    Regarde l'état, les échéances, le primaire, la base de l'application et les poolers ; ne change
-    rien.
+    Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
     """
     with operator():
         cluster = current_cluster()

@@ -49,6 +49,7 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
         "about": "Table, identifiant, ou tout texte de l'ordre et de ses paramètres.",
         "kind": f"Une seule sorte : {', '.join((*trace_.KINDS.values(), trace_.REFUSAL))}.",
         "json": "Écrire chaque ligne de PostgreSQL en entier, en JSON.",
+        "base": "Une seule base, même supprimée depuis.",
     }
 )
 def trace(
@@ -58,6 +59,7 @@ def trace(
     about: str = "",
     kind: str = "",
     json: bool = False,
+    base: str = "",
 ) -> None:
     """Dire qui a fait quoi dans les données, sur tous les nœuds.
 
@@ -71,7 +73,8 @@ def trace(
         silent = containers.silent(cluster, cluster.pg)
         nodes = [node for node in cluster.pg if node not in silent]
         for act in trace_.search(cluster, trace_.since(since), user, nodes):
-            if kind in ("", act.kind) and about in f"{act.target} {act.text}":
+            chosen = kind in ("", act.kind) and base in ("", act.entry.get("dbname"))
+            if chosen and about in f"{act.target} {act.text}":
                 sys.stdout.write((act.json if json else str(act)) + "\n")
         if silent:
             raise Exit(f"Trace incomplète : {', '.join(silent)} ne répond pas.", code=1)

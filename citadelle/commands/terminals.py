@@ -31,23 +31,30 @@ WARNING = (
 )
 
 
-@task(help={"path": "pooled, pooled_ro, pooled_session, rw, ro, ou superuser (primaire)."})
-def psql(_c: Context, path: str = "pooled") -> None:
-    """Ouvrir psql : pooler, 5000, 5001 ou superutilisateur."""
+@task(
+    help={
+        "path": "pooled, pooled_ro, pooled_session, rw, ro, ou superuser (primaire).",
+        "base": "Une autre base que APP_DATABASE (que postgres, pour le superutilisateur).",
+        "user": "Un autre rôle que le propriétaire de la base.",
+    }
+)
+def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> None:
+    """Ouvrir psql : pooler, 5000, 5001 ou superutilisateur.
+
+    psql demande le mot de passe de tout autre rôle que APP_USER.
+    """
     with operator():
+        if user and path == "superuser":
+            raise CitadelleError("--user ne va pas avec --path superuser : prenez --path rw.")
         cluster = current_cluster()
         if path == "superuser":
             leader = Patroni(cluster).require_leader()
             if sys.stdin.isatty():
                 console.print(f"[yellow]⚠[/] {WARNING}")
-            container = cluster.topology.container(leader)
-            finish(
-                engine.interactive(
-                    ["exec", tty(), container, *postgres.psql_argv(cluster.topology)]
-                )
-            )
+            argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
+            finish(engine.interactive(["exec", tty(), cluster.topology.container(leader), *argv]))
         else:
-            tools_run("psql", *show.psql_arguments(cluster.topology, path))
+            tools_run("psql", *show.psql_arguments(cluster.topology, path, base, user))
 
 
 @task(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
@@ -10,8 +11,9 @@ from rich.markup import escape
 
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
+from citadelle.model.quoting import identifier
 from citadelle.observe.status import Status
-from citadelle.observe.vitals import Vitals
+from citadelle.observe.vitals import Row, Vitals
 
 GIB = 1024**3
 HOUR = 3600
@@ -82,6 +84,32 @@ def show(found: list[Advice]) -> None:
     console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
 
 
+def _psql(row: Row) -> str:
+    return f"par « invoke psql --base {shlex.quote(row['base'])} »"
+
+
+def _lost(vitals: Vitals) -> Iterator[Advice]:
+    return (Advice(Urgency.NOW, row["text"]) for row in vitals["lost"])
+
+
+def _unseen(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["unseen"]:
+        yield Advice(
+            Urgency.SOON,
+            f"Base {row['base']} : pas examinée ({row['reason']})",
+            "Rien n'est dit ici de ses tables, de ses index ni de ses séquences.",
+            "levez cette cause, puis relancez « invoke doctor »",
+        )
+    for row in vitals["databases"]:
+        if row["closed"]:
+            yield Advice(
+                Urgency.LATER,
+                f"Base {row['name']} : fermée aux applications, pas examinée",
+                "Gardée par une restauration, sans doute : elle pèse sur disques et sauvegardes.",
+                f"si elle ne sert plus : invoke db.drop {shlex.quote(row['name'])}",
+            )
+
+
 def _identifiers(vitals: Vitals) -> Iterator[Advice]:
     for row in vitals["identifiers"]:
         if row["age"] > OLD_IDENTIFIERS:
@@ -133,7 +161,7 @@ def _arrivals(vitals: Vitals) -> Iterator[Advice]:
                 Urgency.NOW,
                 f"Base {row['name']} : elle ne suit plus le serveur dont elle vient",
                 "Il garde son journal pour elle, jusqu'à remplir son disque.",
-                f"« invoke db.import {row['name']} » dit ce qui l'arrête",
+                f"« invoke db.import {shlex.quote(row['name'])} » dit ce qui l'arrête",
             )
 
 
@@ -202,16 +230,18 @@ def _tables(vitals: Vitals) -> Iterator[Advice]:
         if row["dead"] > max(BLOATED_ROWS, BLOATED * row["live"]):
             yield Advice(
                 Urgency.SOON,
-                f"{row['name']} : {count(row['dead'])} lignes mortes pour {count(row['live'])}",
+                f"Base {row['base']}, {row['name']} : {count(row['dead'])} lignes mortes pour "
+                f"{count(row['live'])}",
                 "L'autovacuum ne suit pas, ou une vieille transaction le retient.",
-                f"par « invoke psql » : VACUUM (ANALYZE) {row['name']}",
+                f"{_psql(row)} : VACUUM (ANALYZE) {row['name']}",
             )
         elif row["live"] > UNANALYZED_ROWS and not row["analyzed"]:
             yield Advice(
                 Urgency.LATER,
-                f"{row['name']} : {count(row['live'])} lignes, jamais analysées",
+                f"Base {row['base']}, {row['name']} : {count(row['live'])} lignes, jamais "
+                "analysées",
                 "Le planificateur choisit sans rien savoir d'elles.",
-                f"par « invoke psql » : ANALYZE {row['name']}",
+                f"{_psql(row)} : ANALYZE {row['name']}",
             )
 
 
@@ -219,9 +249,9 @@ def _indexes(vitals: Vitals) -> Iterator[Advice]:
     for row in vitals["indexes"]:
         yield Advice(
             Urgency.SOON,
-            f"Index invalide : {row['name']}",
+            f"Base {row['base']}, index invalide : {row['name']}",
             "Un CREATE INDEX CONCURRENTLY a échoué : il coûte à chaque écriture et ne sert à rien.",
-            f"par « invoke psql » : REINDEX INDEX CONCURRENTLY {row['name']}",
+            f"{_psql(row)} : REINDEX INDEX CONCURRENTLY {row['name']}",
         )
 
 
@@ -231,8 +261,8 @@ def _collations(vitals: Vitals) -> Iterator[Advice]:
             Urgency.NOW,
             f"Base {row['name']} : ses index de textes suivent l'ordre d'une autre version d'ICU",
             "Une recherche peut manquer des lignes, une contrainte d'unicité laisser des doublons.",
-            f"par « invoke psql --path superuser », après « \\connect {row['name']} » : REINDEX "
-            f"DATABASE {row['name']}; ALTER DATABASE {row['name']} REFRESH COLLATION VERSION",
+            f"par « invoke psql --path superuser --base {shlex.quote(row['name'])} » : REINDEX "
+            f"DATABASE; ALTER DATABASE {identifier(row['name'])} REFRESH COLLATION VERSION",
         )
 
 
@@ -241,13 +271,16 @@ def _sequences(vitals: Vitals) -> Iterator[Advice]:
         if row["used"] > USED_SEQUENCE:
             yield Advice(
                 Urgency.SOON,
-                f"Séquence {row['name']} : {100 * row['used']:.0f} % des numéros sont pris",
+                f"Base {row['base']}, séquence {row['name']} : {100 * row['used']:.0f} % des "
+                "numéros sont pris",
                 "Au dernier, toute insertion échoue.",
                 "passez la colonne en bigint, avant que la table soit trop grande pour attendre",
             )
 
 
 RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
+    _lost,
+    _unseen,
     _identifiers,
     _collations,
     _slots,

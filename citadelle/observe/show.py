@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
@@ -19,8 +20,10 @@ from citadelle.base.numbers import decimal, quantity
 from citadelle.clients.patroni import Member
 from citadelle.deploy import freshness, render
 from citadelle.deploy.containers import UNKNOWN
+from citadelle.model import quoting
 from citadelle.model.cluster import Cluster
 from citadelle.model.places import kind_of
+from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.observe import words
 from citadelle.observe.status import Status
@@ -60,11 +63,15 @@ def images(sizes: Mapping[str, int]) -> Table:
     return grid
 
 
-def psql_arguments(topology: Topology, path: str) -> list[str]:
-    """Return psql's arguments for a path, as seen from the tools container."""
+def psql_arguments(topology: Topology, path: str, database: str = "", user: str = "") -> list[str]:
+    """Return psql's arguments for a path, as seen from the tools container.
+
+    By default, those of APP_DATABASE and of the database's owner.
+    """
     s = topology.settings
+    owner = s.databases[database := declared(s, database)]
     ports = {"rw": s.haproxy_rw_port, "ro": s.haproxy_ro_port}
-    pooled = {f"pooled{suffix}": s.app_database + suffix for suffix in ("", "_ro", "_session")}
+    pooled = {f"pooled{suffix}": quoting.entry(database, suffix) for suffix in quoting.ENTRIES}
     if path not in (*ports, *pooled):
         known = ", ".join((*pooled, *ports))
         raise CitadelleError(f"Chemin inconnu : {path} ({known} ou superuser).")
@@ -76,9 +83,17 @@ def psql_arguments(topology: Topology, path: str) -> list[str]:
     return [
         f"--host={','.join(hosts)}",
         f"--port={port}",
-        f"--username={s.app_user}",
-        f"--dbname={pooled.get(path, s.app_database)}",
+        f"--username={user or owner}",
+        # A bare name with « = » would be taken for parameters.
+        f"--dbname=dbname={quoting.conninfo(pooled.get(path, database))}",
     ]
+
+
+def declared(s: Settings, database: str) -> str:
+    """Return the database that ``--base`` names, APP_DATABASE without it; else CitadelleError."""
+    if (name := unicodedata.normalize("NFC", database) or s.app_database) not in s.databases:
+        raise CitadelleError(f"Pas une base déclarée : {name} ({', '.join(s.databases)}).")
+    return name
 
 
 def writers(node: str) -> list[str]:

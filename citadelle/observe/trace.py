@@ -21,6 +21,7 @@ from citadelle.clients import engine, streams
 from citadelle.clients.confined import Confined
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import suffixed
 from citadelle.model.roles import UID, Role
 from citadelle.model.variables import SECOND
 
@@ -99,7 +100,7 @@ def search(
     On some ``nodes``, or on all.
     """
     # Its second account too: what it does is the role's.
-    names = (user, user + SECOND) if user else ()
+    names = (user, suffixed(user, SECOND)) if user else ()
     words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names] or WORDS
     previous = None
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""What the doctor goes by: figures of the primary, of the application's database, of the poolers.
+"""What the doctor goes by: figures of the primary, of each database, of the poolers.
 
 Only the system's own views and functions are read, whatever the application called its objects.
 """
@@ -11,14 +11,21 @@ from contextlib import suppress
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import pgbouncer, postgres
+from citadelle.clients import engine, pgbouncer, postgres
+from citadelle.databases import declared, state
+from citadelle.model import quoting
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
 
 Row = dict[str, Any]
 # The rows of each query below, by its name.
 Vitals = dict[str, list[Row]]
 
 SERVER = {
+    # Without a connection for applications: what a restore has kept, or left unfinished.
+    "databases": """
+        SELECT datname AS name, datconnlimit = 0 AS closed FROM pg_database
+        WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
     "identifiers": "SELECT datname AS name, age(datfrozenxid) AS age FROM pg_database",
     "feedback": """
         SELECT slot_name AS name, age(xmin) AS age
@@ -82,26 +89,61 @@ DATABASE = {
         WHERE s.increment_by > 0 AND s.last_value > 0 ORDER BY 2 DESC LIMIT 3""",
 }
 PATIENCE_SECONDS = 30
+# A sequence is not read while a migration holds it.
+BOUNDS = f"SET statement_timeout = '{PATIENCE_SECONDS}s'; SET lock_timeout = '2s';"
+# What psql has printed counts, also when it stops at an error.
+WHATEVER_ENDS = ("sh", "-c", '"$@" 2>&1 || true', "sh")
 
 
 def read(cluster: Cluster, primary: str) -> Vitals:
     """Return all of it; CitadelleError when the primary does not answer."""
-    return {
-        **_asked(cluster, primary, SERVER, "postgres"),
-        **_asked(cluster, primary, DATABASE, cluster.settings.app_database),
-        "pools": list(_pools(cluster)),
-    }
+    topology, s = cluster.topology, cluster.settings
+    found: Vitals = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
+    there = declared.look(topology, primary)
+    found["lost"] = [{"text": t} for t in (*state.lost(s, there), *state.conflicts(s, there))]
+    # A declared slot that is lost has its own remedy.
+    own = {slot.name for slot in s.catalog.slots}
+    found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
+    names = [row["name"] for row in found["databases"] if not row["closed"]]
+    return {**found, **_inside(topology, primary, names), "pools": list(_pools(cluster))}
 
 
-def _asked(cluster: Cluster, primary: str, queries: Mapping[str, str], database: str) -> Vitals:
+def _query(queries: Mapping[str, str]) -> str:
+    """Return SQL that prints the rows of all of them on one line."""
     parts = ", ".join(
-        f"'{name}', (SELECT coalesce(json_agg(q), '[]') FROM ({query}) q)"  # noqa: S608  # ours
+        f"'{name}', (SELECT coalesce(jsonb_agg(q), '[]') FROM ({query}) q)"  # noqa: S608  # ours
         for name, query in queries.items()
     )
-    sql = f"SET statement_timeout = '{PATIENCE_SECONDS}s'; SELECT json_build_object({parts});"
-    said = postgres.run_sql(cluster.topology, primary, sql, database=database)
-    found: Vitals = json.loads(said)
+    return f"{BOUNDS} SELECT jsonb_build_object({parts});\n"
+
+
+def _inside(topology: Topology, primary: str, names: list[str]) -> Vitals:
+    """Return the rows of these databases, each with its ``base``; ``unseen`` has the failures."""
+    found: Vitals = {kind: [] for kind in (*DATABASE, "unseen")}
+    while names:
+        lines = _visited(topology, primary, names).split("\n")
+        answers = [json.loads(line) for line in lines if line.startswith('{"tables"')]
+        for name, answer in zip(names, answers, strict=False):
+            for kind, rows in answer.items():
+                found[kind] += [{**row, "base": name} for row in rows]
+        if names := names[len(answers) :]:
+            said = [line for line in lines if "ERROR:" in line or "FATAL:" in line]
+            reason = said[-1].rpartition(":  ")[2] if said else "pas de réponse"
+            found["unseen"].append({"base": names.pop(0), "reason": reason})
     return found
+
+
+def _visited(topology: Topology, primary: str, names: list[str]) -> str:
+    """Return what one psql prints, from one database to the next until one fails."""
+    argv = [*postgres.psql_argv(topology, database=names[0]), "--quiet", "--tuples-only"]
+    argv += ["--no-align", "--set=ON_ERROR_STOP=1", "--file=-"]
+    sql = query = _query(DATABASE)
+    for number, name in enumerate(names[1:]):
+        argv.append(f"--set=base{number}=dbname={quoting.conninfo(name)}")
+        sql += f'\\connect -reuse-previous=on :"base{number}"\n{query}'
+    seconds = PATIENCE_SECONDS * (len(names) + 1)
+    container = topology.container(primary)
+    return engine.execute(container, *WHATEVER_ENDS, *argv, stdin=sql.encode(), seconds=seconds)
 
 
 def _pools(cluster: Cluster) -> Iterator[Row]:

@@ -39,5 +39,7 @@ def test_names_what_was_left(cluster: Cluster) -> None:
     done = invoke(cluster.home, "doctor")
 
     assert done.returncode == 0, done.stderr
-    assert "doctor_test.visit_id_seq : 93 %" in done.stdout
+    base = f"Base {cluster.settings.app_database}"
+    assert f"{base}, séquence doctor_test.visit_id_seq : 93 %" in done.stdout
+    assert "pas examinée (" not in done.stdout
     assert "REINDEX INDEX CONCURRENTLY doctor_test.twice" in done.stdout

@@ -13,6 +13,9 @@ from tests.unit.observe.test_status import seen
 
 # A server at rest.
 QUIET: Vitals = {
+    "databases": [{"name": "app", "closed": False}],
+    "lost": [],
+    "unseen": [],
     "identifiers": [{"name": "app", "age": 150_000_000}],
     "feedback": [],
     "collations": [],
@@ -21,9 +24,9 @@ QUIET: Vitals = {
     "transactions": [{"pid": 7, "name": "app_owner", "state": "active", "seconds": 20}],
     "connections": [{"used": 40, "most": 300}],
     "pools": [{"name": "pgbouncer1/app", "maxwait": "0", "cl_waiting": "0"}],
-    "tables": [{"name": "public.t", "live": 1_000_000, "dead": 150_000, "analyzed": True}],
+    "tables": [{"base": "app", "name": "t", "live": 10**6, "dead": 150_000, "analyzed": True}],
     "indexes": [],
-    "sequences": [{"name": "public.t_id_seq", "used": 0.1}],
+    "sequences": [{"base": "app", "name": "public.t_id_seq", "used": 0.1}],
     "spills": [{"name": "app", "bytes": 10**9, "seconds": 86400}],
     "reads": [{"cached": 99, "read": 1}],
 }
@@ -55,7 +58,9 @@ def test_quiet_server_needs_nothing() -> None:
         ({"pools": {"maxwait": "3", "cl_waiting": "12"}}, "12 clients", Urgency.SOON),
         ({"tables": {"dead": 900_000}}, "lignes mortes", Urgency.SOON),
         ({"tables": {"analyzed": False}}, "jamais analysées", Urgency.LATER),
-        ({"indexes": {"name": "public.i"}}, "public.i", Urgency.SOON),
+        ({"indexes": {"base": "DPI", "name": "i"}}, "DPI, index invalide : i", Urgency.SOON),
+        ({"unseen": {"base": "DPI", "reason": "lock timeout"}}, "DPI : pas examinée", Urgency.SOON),
+        ({"databases": {"closed": True}}, "app : fermée", Urgency.LATER),
         ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),
         ({"spills": {"bytes": 10**11}}, "93 Gio", Urgency.LATER),
         ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
@@ -82,7 +87,7 @@ def test_most_urgent_first() -> None:
 
 def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     """A table may be called anything."""
-    row = {"name": '"\x1b]0;x\x07[red]"', "live": 10**6, "dead": 10**6, "analyzed": True}
+    row = QUIET["tables"][0] | {"name": '"\x1b]0;x\x07[red]"', "dead": 10**6}
     doctor.show([advice for rule in doctor.RULES for advice in rule(QUIET | {"tables": [row]})])
 
     said = capsys.readouterr().out

@@ -58,6 +58,7 @@ GROUPS = {
     ),
     "restore": (
         restore.restore,
+        restore.restore_back,
         restore.restore_cancel,
         restore.restore_drop,
         restore.restore_forget,

@@ -2,23 +2,37 @@
 
 from __future__ import annotations
 
+import shlex
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
+from psycopg.conninfo import make_conninfo
 
 from citadelle.apply import lifecycle
 from citadelle.backup import fetch, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
-from citadelle.base.progress import Steps, console
-from citadelle.commands.shared import alone, confirm, current_cluster, moment, operator, warn
+from citadelle.base.progress import Steps, console, plain
+from citadelle.commands.shared import (
+    alone,
+    confirm,
+    current_cluster,
+    hidden,
+    moment,
+    operator,
+    warn,
+)
 from citadelle.model.cluster import Cluster
+from citadelle.observe import show
 from citadelle.prove import restoration
 from citadelle.recovery import aside as aside_
-from citadelle.recovery import in_place
+from citadelle.recovery import in_place, one_database
 from citadelle.recovery.copies import Request
+from citadelle.recovery.swap import Swap
 
 LATEST = "dernier"
 
@@ -42,50 +56,134 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
         "aside": "À côté du cluster, qui continue ; sur un port de cette machine.",
         "table": "Avec --aside : table (schema.table) à remettre dans le cluster, sans copie.",
         "from_": "Dossier d'« invoke backup.export », à lire au lieu du dépôt.",
+        "base": "Cette base seule revient ; avec --aside, celle à lire, ou celle de --table.",
     },
 )
-def restore(_c: Context, to: str, aside: bool = False, table: str = "", from_: str = "") -> None:
-    """Revenir à un moment passé, à côté du cluster ou à sa place.
+def restore(
+    _c: Context, to: str, aside: bool = False, table: str = "", from_: str = "", base: str = ""
+) -> None:
+    """Revenir à un moment passé : à côté du cluster, à sa place, ou pour une seule base.
 
     Exemples : invoke restore --aside --to "2026-12-17 10:41"
     invoke restore --to "hier 18 h" remplace toutes les données, après confirmation ; celles
-    d'aujourd'hui sont gardées. --to dernier : au plus récent, quand tout est perdu.
+    d'aujourd'hui sont gardées. Avec --base NOM, celles de cette base seulement.
+    --to dernier : au plus récent, quand tout est perdu.
     """
-    undo = "restore.drop" if aside else "restore.cancel"
+    undo = "restore.drop" if aside or base else "restore.cancel"
     after = (
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
     )
     with operator(after), alone("restore"):
         if table and not aside:
             raise CitadelleError(
-                "--table va avec --aside ; sans lui, c'est tout le cluster qui reviendrait en "
-                "arrière. Rien n'a été touché."
+                "--table va avec --aside ; sans lui, c'est tout le cluster, ou toute la base, qui "
+                "reviendrait en arrière. Rien n'a été touché."
             )
         cluster = current_cluster()
+        database = show.declared(cluster.settings, base)
         request = _request(cluster, to, from_)
-        if not aside:
+        if table:
+            _table(cluster, request, database, table)
+        elif aside:
+            _aside(cluster, request, database, named=bool(base))
+        elif base:
+            confirmed = partial(_confirm_base, database)
+            one_database.run(cluster, replace(request, base=database), confirmed, Steps())
+            _tell_kept(one_database.of(cluster, database))
+            aside_.drop(cluster)
+        else:
             steps = Steps()
             in_place.run(cluster, request, lambda text: _confirm(cluster, text), steps)
             lifecycle.report(cluster, steps)
-            return
-        port = aside_.bring(cluster, request, Steps())
-        if table:
-            with Steps().step(f"{table} remise dans le cluster"):
-                aside_.take_back(cluster, table)
-            aside_.drop(cluster)
-            return
-        aside_.deliver(cluster, Steps())
-        s, ca = cluster.settings, cluster.home.pki / "server" / "ca.crt"
-        if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
-            tunnel = f"ssh -N -L {port}:127.0.0.1:{port} {ssh}"
-            console.print(f"D'abord, dans un autre terminal : {tunnel}", soft_wrap=True)
-        console.print(
-            f"Copie sur 127.0.0.1:{port} ; mot de passe de {s.app_user} : celui d'alors.\n"
-            f'  psql "host=127.0.0.1 port={port} dbname={s.app_database} user={s.app_user} '
-            f'sslmode=verify-full sslrootcert={ca}"\n'
-            "« invoke restore.drop » la supprime.",
-            soft_wrap=True,
+
+
+def _table(cluster: Cluster, request: Request, database: str, table: str) -> None:
+    owner = cluster.settings.databases[database]
+    password = "" if owner == cluster.settings.app_user else hidden(f"Mot de passe de {owner} : ")
+    aside_.bring(cluster, request, Steps())
+    aside_.require(cluster, request, database, Steps())
+    with Steps().step(f"{plain(table)} remise dans le cluster"):
+        aside_.take_back(cluster, table, database, password)
+    aside_.drop(cluster)
+
+
+def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
+    aside_.bring(cluster, request, Steps())
+    if named:
+        aside_.require(cluster, request, database, Steps())
+    aside_.deliver(cluster, Steps())
+    port, owner = aside_.port(cluster), cluster.settings.databases[database]
+    if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
+        tunnel = f"ssh -N -L {port}:127.0.0.1:{port} {ssh}"
+        console.print(f"D'abord, dans un autre terminal : {tunnel}", soft_wrap=True)
+    ca = str(cluster.home.pki / "server" / "ca.crt")
+    place = make_conninfo(
+        host="127.0.0.1",
+        port=port,
+        dbname=database,
+        user=owner,
+        sslmode="verify-full",
+        sslrootcert=ca,
+    )
+    _say(
+        f"Copie sur 127.0.0.1:{port} ; mot de passe de {owner} : celui d'alors.\n"
+        f"  psql {shlex.quote(place)}\n« invoke restore.drop » la supprime."
+    )
+
+
+def _say(text: str) -> None:
+    """Print names as they are, and commands that can be copied."""
+    console.print(plain(text), soft_wrap=True, emoji=False)
+
+
+def _tell_cost(slots: list[str]) -> None:
+    _say("Ses sessions seront coupées, à la fin ; les autres bases continuent.")
+    if slots:
+        _say(
+            f"Ses slots logiques ({', '.join(slots)}) restent à l'état d'aujourd'hui : leurs "
+            "consommateurs devront tout recopier."
         )
+
+
+def _confirm_base(name: str, to: str, slots: list[str]) -> None:
+    _say(
+        f"La base « {name} » revient au {to}. Ce qui y a été écrit depuis la quitte, jusqu'aux "
+        "écritures faites pendant cette commande ; si elle existe, elle reste sous un autre nom."
+    )
+    _tell_cost(slots)
+    # Not the whole cluster's sentence: a script whose --base is empty is refused.
+    sentence = f"ramener {name} au {to}"
+    confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
+
+
+def _tell_kept(swap: Swap) -> None:
+    """Say what is kept, and what to do with it."""
+    _say(f"« {swap.database.name} » est en service.")
+    for name in [*swap.kept()][-1:]:
+        _say(
+            f"Dernier état gardé, fermé aux applications : « {name} ».\n"
+            f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"
+            f"  le supprimer : invoke db.drop {shlex.quote(name)}"
+        )
+    here = swap.today()["slots"]
+    for slot in (slot.name for slot in swap.database.slots if slot.name not in here):
+        _say(
+            f"Le slot {slot} ne suit pas cette base : « invoke db.slot {slot} --drop », puis "
+            "« invoke up » le refait."
+        )
+
+
+@task(name="back", positional=["kept"], help={"kept": "L'état gardé : NOM_avant_DATE_HEURE."})
+def restore_back(_c: Context, kept: str) -> None:
+    """Rendre à une base l'état qu'« invoke restore --base » a gardé, en gardant l'actuel."""
+
+    def confirmed(name: str, slots: list[str]) -> None:
+        _say(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
+        _tell_cost(slots)
+        confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
+
+    with operator("la même commande reprend"), alone("restore.back"):
+        _tell_kept(one_database.back(current_cluster(), kept, confirmed))
 
 
 def _confirm(cluster: Cluster, to: str) -> None:
@@ -140,4 +238,5 @@ def drill_restore(_c: Context) -> None:
 def restore_drop(_c: Context) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
     with operator(), alone("restore.drop"), Steps().step("Copie supprimée"):
-        aside_.drop(current_cluster())
+        aside_.drop(cluster := current_cluster())
+        one_database.drop_staging(cluster)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
@@ -14,18 +15,22 @@ from citadelle.clients.confined import labels, owned
 from citadelle.databases import collations
 from citadelle.deploy import images, toolbox
 from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import conninfo, identifier, literal
 from citadelle.model.roles import COPY
 from citadelle.observe import show
-from citadelle.recovery import target
+from citadelle.recovery import dropped, target
 from citadelle.recovery.copies import FOLDER, Copy, FailedError, Request
+from citadelle.recovery.target import Plan
 
 # Without translation of addresses, nothing that leaves the copy gets an answer.
 CLOSED = "--opt=com.docker.network.bridge.enable_ip_masquerade=false"
 DELIVERED = f"{FOLDER}/delivered"
 # After a refused table: days later, « hier 18 h » means another moment.
 SEEN = f"{FOLDER}/seen"
-# A dump that is cut short has no COMMIT.
-WHOLE = 'echo "BEGIN;"; "$@"; echo "COMMIT;"'
+# The password's line first. A dump that is cut short has no COMMIT.
+WHOLE = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
+# Without one, psql looks in the tools' pgpass.
+WITH_PASSWORD = 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"'  # noqa: S105  # a script
 
 
 def copy_of(cluster: Cluster) -> Copy:
@@ -42,8 +47,15 @@ def exists(cluster: Cluster) -> bool:
     return volume in owned(cluster, "volume", [engine.where(volume)])
 
 
-def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
+def bring(
+    cluster: Cluster,
+    request: Request,
+    steps: Steps,
+    agreed: Callable[[Plan], None] = lambda _: None,
+) -> int:
     """Restore a moment beside the cluster, or attach to that restore; return its port there.
+
+    ``agreed`` sees the plan first, and may raise.
 
     Raises:
         CitadelleError: when the moment cannot be reached; no copy is left then.
@@ -51,6 +63,7 @@ def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
     backups.require(cluster.topology)
     copy = replace(copy_of(cluster), exported=bool(request.export))
     if copy.request() == request.identity and not _delivered(copy):
+        agreed(copy.plan())
         copy.resume()
     elif exists(cluster):
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
@@ -59,8 +72,8 @@ def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
             console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
             export.load(copy.source, request.export, steps)
         try:
-            _start(copy, request, steps)
-        except (CitadelleError, OSError):
+            _start(copy, request, steps, agreed)
+        except BaseException:  # without its container, nothing could attach to it
             drop(cluster)
             raise
     try:
@@ -72,7 +85,7 @@ def bring(cluster: Cluster, request: Request, steps: Steps) -> int:
     return port(cluster)
 
 
-def _start(copy: Copy, request: Request, steps: Steps) -> None:
+def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], None]) -> None:
     cluster = copy.cluster
     if not request.export:
         copy.source.prepare(steps)
@@ -83,10 +96,24 @@ def _start(copy: Copy, request: Request, steps: Steps) -> None:
         # The images of a version have Debian's too.
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
+    agreed(plan)
     engine.docker("volume", "create", *labels(cluster), copy.volume)
     engine.docker("network", "create", CLOSED, *labels(cluster), copy.network)
     copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
     copy.start(plan, request.identity)
+
+
+def require(cluster: Cluster, request: Request, database: str, steps: Steps) -> None:
+    """Raise CitadelleError, and drop the copy, unless it has this database."""
+    copy = replace(copy_of(cluster), exported=bool(request.export))
+    dropped.bring_back(copy, database, steps)
+    if not copy.sql(f"SELECT oid FROM pg_database WHERE datname = {literal(database)};").strip():  # noqa: S608  # a literal
+        drop(cluster)
+        raise CitadelleError(
+            f"La base « {database} » n'existait pas à ce moment : choisissez-en un entre sa "
+            "création et sa suppression (« invoke trace --about 'DROP DATABASE' »). Rien n'a été "
+            "touché."
+        )
 
 
 def deliver(cluster: Cluster, steps: Steps) -> None:
@@ -115,21 +142,34 @@ def drop(cluster: Cluster) -> None:
     replace(copy_of(cluster), exported=True).remove()
 
 
-def take_back(cluster: Cluster, table: str) -> None:
+def take_back(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
     """Put a table of the copy into the cluster, as its application, in one transaction.
+
+    ``password`` is that of the database's owner; APP_USER needs none.
 
     Raises:
         CitadelleError: with PostgreSQL's reason, when it is there already among others; nothing
             was changed then.
     """
     s = cluster.settings
-    dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={s.app_user}"]
-    dump += [f"--table={table}", s.app_database]
-    psql = ["psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
-    psql += show.psql_arguments(cluster.topology, "pooled" if s.pooling == "strict" else "rw")
+    owner = s.databases[database := show.declared(s, database)]
+    # It may have had no password yet.
+    copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
+    dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={owner}"]
+    dump += [f"--table={table}", f"--dbname=dbname={conninfo(database)}"]
+    # The table's name is in UTF-8; the bytes of SQL_ASCII stay what they are.
+    raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
+    dump += [] if raw else ["--encoding=UTF8"]
+    psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
+    path = "pooled" if s.pooling == "strict" else "rw"
+    psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
     into = engine.command(*toolbox.command(cluster, *psql, terminal=False))
-    out = engine.command("exec", copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump)
-    with subprocess.Popen(out, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as source:
+    out = engine.command("exec", "-i", copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump)
+    pipe = subprocess.PIPE
+    with subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source:
+        if source.stdin:
+            source.stdin.write(f"{password}\n".encode())
+            source.stdin.close()
         taken = subprocess.run(into, stdin=source.stdout, capture_output=True, check=False)
         if source.stdout:
             # What psql has not read, nobody will: the dump must not wait for it.

@@ -19,7 +19,7 @@ from citadelle.backup import repository
 from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import engine, jobs, pgbackrest
+from citadelle.clients import engine, jobs, pgbackrest, postgres
 from citadelle.clients.confined import Confined, labels, owned
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
@@ -48,12 +48,15 @@ class Request:
     to: datetime | None = None
     typed: str = ""
     export: Path | None = None
+    # The database that will take the place of today's.
+    base: str = ""
 
     @property
     def identity(self) -> str:
         """What « the same command » is: « il y a 10 minutes » then keeps its first meaning."""
         moment = self.typed or str(self.to or "dernier")
-        return f'--to "{moment}"' + (f" --from {self.export}" if self.export else "")
+        more = (("from", self.export), ("base", self.base))
+        return f'--to "{moment}"' + "".join(f" --{name} {value}" for name, value in more if value)
 
 
 @dataclass(frozen=True)
@@ -128,13 +131,17 @@ class Copy:
         (found,) = engine.inspect("container", self.name)
         return str(found["Config"]["Labels"].get(f"fr.citadelle.{name}", ""))
 
+    def plan(self) -> Plan:
+        """Return what its container follows."""
+        return dict(json.loads(self._label("plan")))
+
     def running(self) -> bool:
         """Tell whether its container runs."""
         return bool(engine.inspect("container", self.name)[0]["State"]["Running"])
 
     def resume(self) -> None:
         """Go on with the restore that an earlier command started, unless it runs or has failed."""
-        plan = json.loads(self._label("plan"))
+        plan = self.plan()
         moment = repository.shown(
             datetime.fromtimestamp(plan["moment"], UTC), self.cluster.settings
         )
@@ -199,17 +206,9 @@ class Copy:
 
         An application's tables are read as the application: their code runs with its rights.
         """
-        s = self.cluster.settings
-        argv = ["psql", "--host=/run/postgresql", f"--port={s.pg_port}"]
-        argv += [
-            f"--username={user or s.postgres_user}",
-            "--no-psqlrc",
-            "--quiet",
-            "--tuples-only",
-            "--no-align",
-            "--set=ON_ERROR_STOP=1",
-        ]
-        argv += [f"--dbname={database}", "--file=-"]
+        argv = postgres.psql_argv(self.cluster.topology, database=database)
+        argv += [f"--username={user}"] if user else []
+        argv += ["--quiet", "--tuples-only", "--no-align", "--set=ON_ERROR_STOP=1", "--file=-"]
         return engine.execute(self.name, *argv, stdin=sql.encode(), seconds=seconds)
 
     def run(self, program: str, *arguments: str, seconds: float = 60) -> str:

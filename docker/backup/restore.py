@@ -157,7 +157,9 @@ class Restore:
         for name in (FAILED, OUTAGE):
             (self.folder / name).unlink(missing_ok=True)
         target, until = self.plan["target"], []
-        if target is not None:
+        if "lsn" in self.plan:  # found by a first replay: citadelle/recovery/dropped.py
+            until = [f"--recovery-target-lsn={self.plan['lsn']}"]
+        elif target is not None:
             moment = datetime.fromtimestamp(target, UTC)
             until = [f"--recovery-target-time={moment:%Y-%m-%d %H:%M:%S.%f}+00"]
         with self._replayed(*options, *until) as server:

@@ -6,8 +6,11 @@ import pytest
 from invoke.context import Context
 from invoke.exceptions import Exit
 
+from citadelle.base.errors import CitadelleError
 from citadelle.commands import restore
-from citadelle.recovery import in_place
+from citadelle.model.quoting import suffixed
+from citadelle.recovery import aside, in_place, one_database, swap
+from tests.unit import factory
 
 
 def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,3 +19,30 @@ def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> 
 
     with pytest.raises(Exit, match="--table va avec --aside"):
         restore.restore(Context(), "hier", table="public.patients")
+
+
+def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Before any copy is made, with those that there are."""
+    monkeypatch.setattr(restore, "current_cluster", factory.cluster)
+    monkeypatch.setattr(aside, "bring", lambda *_: pytest.fail("restored"))
+
+    with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)"):
+        restore.restore(Context(), "hier", base="dpi")
+
+
+def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What confirms one does not confirm the other: a script's --base may be empty."""
+    monkeypatch.setattr("builtins.input", lambda _: "ramener app au 17/12/2026 10:41:00")
+    restore._confirm_base("app", "17/12/2026 10:41:00", [])
+
+    with pytest.raises(Exit, match="Rien n'a été remplacé"):
+        restore._confirm(factory.cluster(), "17/12/2026 10:41:00")
+
+
+def test_only_a_kept_state_takes_a_name_back() -> None:
+    """Not another application's database; also when the name had to be cut."""
+    long = "é" * 31
+    assert swap.is_kept(suffixed(long, "_avant_20261217_104100"), long)
+    assert not swap.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")
+    with pytest.raises(CitadelleError, match="n'est pas l'état gardé"):
+        one_database.back(factory.cluster(), "dpi_avant_20261217_104100", pytest.fail)

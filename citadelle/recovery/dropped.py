@@ -1,0 +1,64 @@
+"""A database whose DROP was replayed, though it came after the moment that was asked for.
+
+Replay stops at the first commit after its target. On a quiet cluster that is the DROP's own, and
+the database's files are removed before it (dropdb, in PostgreSQL's dbcommands.c).
+"""
+
+from __future__ import annotations
+
+import re
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.clients import engine
+from citadelle.model.quoting import literal
+from citadelle.recovery.copies import FOLDER, Copy
+
+# What DROP DATABASE first writes into datconnlimit, outside any transaction.
+INVALID = -2
+MARKED = """
+SELECT oid, pg_stat_file(format('base/%s/PG_VERSION', oid), true) IS NULL
+FROM pg_database WHERE datname = {} AND datconnlimit = {};
+"""
+# Its last line has the timeline that was replayed, and where it was left.
+HISTORY = """
+SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history');
+"""
+FORK = re.compile(r"^(\d+)\t([0-9A-F]+)/([0-9A-F]+)", re.MULTILINE)
+SEGMENT_BITS = 24
+# The commit follows as soon as the files are gone.
+SOUGHT_SEGMENTS = 8
+# $1: a segment, $2: the programs. pg_waldump always ends on an error: the next segment is absent.
+RECORDS = f"""
+cd {FOLDER}; trap 'rm -f "$1"' EXIT
+pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1" "$PWD/$1" >&2
+"$2/pg_waldump" --rmgr=Database "$1" 2>/dev/null || true
+"""
+
+
+def bring_back(copy: Copy, database: str, steps: Steps) -> None:
+    """If a copy has this database half dropped, replay again, up to just before its removal."""
+    if not (said := copy.sql(MARKED.format(literal(database), INVALID)).strip()):
+        return
+    oid, gone = said.split("|")
+    if gone == "t":
+        console.print(
+            "Le rejeu a atteint la suppression de la base : il reprend, jusqu'avant elle."
+        )
+        plan = copy.plan() | {"lsn": _before_removal(copy, int(oid))}
+        copy.start(plan, copy.request() or "", fresh=False)
+        copy.wait(steps)
+    copy.sql(f"UPDATE pg_database SET datconnlimit = -1 WHERE oid = {int(oid)};")  # noqa: S608  # a number
+
+
+def _before_removal(copy: Copy, oid: int) -> str:
+    """Return the position of the last record before the one that removes a database's files."""
+    timeline, high, low = FORK.findall(copy.sql(HISTORY))[-1]
+    last, plan = (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS, copy.plan()
+    programs = f"/usr/lib/postgresql/{plan['version']}/bin"
+    for number in range(last, plan["consistent"] - 1, -1)[:SOUGHT_SEGMENTS]:
+        segment = f"{int(timeline):08X}{number // 256:08X}{number % 256:08X}"
+        said = engine.execute(copy.name, "sh", "-euc", RECORDS, "sh", segment, programs)
+        if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", said):
+            return found[1]
+    raise CitadelleError("La base est déjà à moitié supprimée : choisissez un moment antérieur.")

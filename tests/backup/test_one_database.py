@@ -1,0 +1,145 @@
+"""One database goes back, comes forward again, vanishes and returns; the others notice nothing."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from unittest.mock import Mock
+
+import psycopg
+import pytest
+
+from citadelle.backup import backups
+from citadelle.base.progress import Steps
+from citadelle.clients import connect
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import run_sql
+from citadelle.databases import accounts, declared, state
+from citadelle.model.cluster import Cluster
+from citadelle.recovery import aside, one_database
+from citadelle.recovery.copies import Request
+from citadelle.recovery.swap import Swap
+from tests.operator import invoke
+
+BASE, OWNER, PASSWORD = "DPI-Prod", "marie.dupont", secrets.token_hex(16)
+CONTENTS = """
+CREATE TABLE patients (id serial PRIMARY KEY, nom text);
+INSERT INTO patients (nom) SELECT 'é' || n FROM generate_series(1, 1000) AS n;
+SELECT lo_from_bytea(777, 'scan')"""
+COUNT = "SELECT count(*) FROM patients"
+
+
+def entered(cluster: Cluster, service: str = "rw") -> psycopg.Connection:
+    """Return a session of the application's."""
+    account = {"dbname": BASE, "user": OWNER, "password": PASSWORD}
+    return psycopg.connect(**connect.parameters(cluster, service) | account, autocommit=True)
+
+
+def run(cluster: Cluster, sql: str, service: str = "rw") -> list[tuple[object, ...]]:
+    """Return the rows of a statement of the application's."""
+    with entered(cluster, service) as connection:
+        cursor = connection.execute(sql)
+        return cursor.fetchall() if cursor.description else []
+
+
+def superuser(cluster: Cluster, sql: str) -> str:
+    """Run SQL on the primary."""
+    return run_sql(cluster.topology, Patroni(cluster).require_leader(), sql)
+
+
+def back_to(cluster: Cluster, moment: datetime) -> None:
+    """Do what the command does once it is confirmed."""
+    one_database.run(cluster, Request(moment, base=BASE), lambda *_: None, Steps())
+    aside.drop(cluster)
+
+
+@pytest.fixture(scope="module")
+def dpi(arena: Cluster) -> Iterator[Cluster]:
+    """The cluster with one more database, which a backup has; without it afterwards."""
+    file = arena.home.databases
+    before = file.read_text() if file.exists() else ""
+    added = invoke(arena.home, "db.add", BASE, "--owner", OWNER, "--encoding", "LATIN9")
+    assert added.returncode == 0, added.stderr
+    cluster = Cluster.load(arena.home)
+    accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), OWNER, PASSWORD)
+    run(cluster, CONTENTS)
+    backups.take(cluster, "incr", lambda _: None)
+    yield cluster
+    aside.drop(cluster)
+    for name in (*one_database.of(cluster, BASE).kept(), BASE):
+        superuser(cluster, f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE);')
+    file.write_text(before) if before else file.unlink()
+    assert invoke(arena.home, "up").returncode == 0
+
+
+def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Though interrupted on either side of the swap; no reader of a standby stays in the former."""
+    moment = datetime.now(UTC)
+    run(dpi, "DELETE FROM patients WHERE id > 10; SELECT lo_unlink(777)")
+    with connect.connection(dpi, "rw") as neighbour, entered(dpi, "ro") as reader:
+        for step, rows in (("_renamed", 10), ("settle", 1000)):
+            with monkeypatch.context() as interrupted:
+                interrupted.setattr(Swap, step, Mock(side_effect=KeyboardInterrupt))
+                with pytest.raises(KeyboardInterrupt):
+                    back_to(dpi, moment)
+            assert run(dpi, COUNT) == [(rows,)]
+
+        back_to(dpi, moment)
+
+        assert neighbour.execute("SELECT 1").fetchone() == (1,)
+        with pytest.raises(psycopg.OperationalError):
+            reader.execute(COUNT)
+    kept = "SELECT lo_get(777), nextval('patients_id_seq') > 1000, getdatabaseencoding()"
+    assert run(dpi, kept, "pooled") == [(b"scan", True, "LATIN9")]
+    found = declared.look(dpi.topology, Patroni(dpi).require_leader())
+    assert state.differences(dpi.topology, found) == []
+    assert one_database.STAGING not in found.databases
+
+
+def test_former_state_serves_again(dpi: Cluster) -> None:
+    """By the command that was printed, once confirmed; the restored one is kept in turn."""
+    (kept,) = one_database.of(dpi, BASE).kept()
+    assert kept in invoke(dpi.home, "doctor").stdout
+    assert invoke(dpi.home, "restore.back", kept, stdin="oui\n").returncode == 2
+    assert run(dpi, COUNT) == [(1000,)]
+
+    done = invoke(dpi.home, "restore.back", kept, stdin=f"{BASE}\n")
+
+    assert done.returncode == 0, done.stderr
+    assert run(dpi, COUNT) == [(10,)]
+    assert len(one_database.of(dpi, BASE).kept().keys() - {kept}) == 1
+
+
+def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
+    """Whose password is asked; psql asks it too."""
+    run(dpi, 'CREATE TABLE "séjours" AS SELECT 42 AS lit')
+    moment = datetime.now(UTC).isoformat(" ")
+    run(dpi, 'DROP TABLE "séjours"')
+    options = ("--aside", "--base", BASE, "--table", "public.séjours", "--to", moment)
+
+    done = invoke(dpi.home, "restore", *options, stdin=f"{PASSWORD}\n")
+
+    assert done.returncode == 0, done.stderr
+    asked = f'{PASSWORD}\nSELECT lit + 1 FROM "séjours";\n'
+    assert " 43\n" in invoke(dpi.home, "psql", "--base", BASE, stdin=asked).stdout
+
+
+def test_trace_of_one_database(dpi: Cluster) -> None:
+    """Its definitions are not another's."""
+    other = dpi.settings.app_database
+
+    assert "DROP TABLE" in invoke(dpi.home, "trace", "--base", BASE, "--about", "jours").stdout
+    assert invoke(dpi.home, "trace", "--base", other, "--user", OWNER).stdout == ""
+
+
+def test_vanished_database_returns(dpi: Cluster) -> None:
+    """With its last commit, though nothing else was committed before the DROP."""
+    run(dpi, "INSERT INTO patients (nom) VALUES ('dernier')")
+    moment = datetime.now(UTC)
+    superuser(dpi, f'DROP DATABASE "{BASE}" WITH (FORCE);')
+    assert f"« {BASE} » a disparu" in invoke(dpi.home, "doctor").stdout
+
+    back_to(dpi, moment)
+
+    assert run(dpi, COUNT) == [(11,)]

@@ -61,6 +61,7 @@ GROUPS = {
     ),
     "restore": (
         restore.restore,
+        restore.restore_back,
         restore.restore_cancel,
         restore.restore_drop,
         restore.restore_forget,

@@ -143,6 +143,12 @@ def compat(session: nox.Session) -> None:
     _layer(session, "compat")
 
 
+@nox.session(default=False, tags=["cluster"])
+def applications(session: nox.Session) -> None:
+    """Orthanc, Synapse, Tryton et Django, sur un cluster à part : installés, puis une bascule."""
+    _layer(session, "applications")
+
+
 @nox.session(default=False)
 def airgap_rpms(session: nox.Session) -> None:
     """RPM, roues, paquets Debian, images, bundle : vrais paquets faits sur place."""

@@ -19,7 +19,7 @@ HARMLESS = (*LAYERS, "clients", "watch", "security")
 # They share it if it was made for the tests; in the complete run, each starts from a new one.
 DISRUPTIVE = ("chaos", "busy", "multidc", "backup", "current")
 # They bring up their own, once the shared one is gone.
-APART = ("attacks", "lifecycle", "compat", "machines", "airgap_rpms", "airgap")
+APART = ("attacks", "lifecycle", "compat", "applications", "machines", "airgap_rpms", "airgap")
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 
 # By stage, pytest's -m; None leaves it to the session.

@@ -1,0 +1,79 @@
+"""The applications' server: one container, which reaches the cluster by its published ports."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import httpx
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+
+# An application makes its tables, or answers, beside a cluster and three others on two cores.
+SECONDS = 600
+CA = "/srv/ca.crt"
+
+
+@dataclass(frozen=True)
+class Server:
+    """A running container; /srv is where the applications write."""
+
+    name: str
+
+    def write(self, path: str, text: str) -> None:
+        """Write a file, by standard input: it may hold a password."""
+        script = 'mkdir -p "${0%/*}" && cat > "$0"'
+        engine.docker("exec", "-i", self.name, "sh", "-c", script, path, stdin=text.encode())
+
+    def run(self, *argv: str) -> str:
+        """Run a program to its end, and return what it printed."""
+        return engine.docker("exec", self.name, *argv, seconds=SECONDS)
+
+    def serve(self, log: str, *argv: str) -> None:
+        """Start a program that stays; the last line of its log tells if it has ended."""
+        script = '"$@" > "$0" 2>&1; echo "ended: $?" >> "$0"'
+        engine.docker("exec", "--detach", self.name, "sh", "-c", script, log, *argv)
+
+    def wait(self, log: str, web: httpx.Client, path: str) -> None:
+        """Wait until that program answers a request."""
+
+        def silent() -> str | None:
+            try:
+                web.get(path)
+            except httpx.TransportError:
+                said = self.tail(log)
+                assert "\nended: " not in f"\n{said}", said
+                return said or log
+            return None
+
+        wait_until(silent, log, SECONDS, poll=2)
+
+    def tail(self, log: str) -> str:
+        """Return the end of a log."""
+        return self.run("sh", "-c", 'tail -n 40 "$0" 2> /dev/null || true', log)
+
+
+def free_port() -> int:
+    """Return a port of the loopback that nobody has."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
+@contextmanager
+def running(name: str, image: str, ca: Path) -> Iterator[Server]:
+    """Have one for the time of a block, in place of what an interrupted run left."""
+    options = ("--init", "--tmpfs=/tmp", "--tmpfs=/srv:mode=1777", "--env=HOME=/srv")
+    engine.docker("rm", "--force", name)
+    try:
+        Confined(image, "host", "nobody", options=options).detach(name, "sleep", "infinity")
+        server = Server(name)
+        server.write(CA, ca.read_text())
+        yield server
+    finally:
+        engine.docker("rm", "--force", name)

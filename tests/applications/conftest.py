@@ -1,0 +1,44 @@
+"""A cluster of its own with docs/exemples/databases.yml, and the applications installed on it."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+
+from citadelle.base.workspace import ROOT
+from citadelle.model.cluster import Cluster
+from citadelle.prove import sandbox
+from tests.applications import _image, _server
+from tests.applications._applications import ALL, Application, Login
+from tests.applications._operator import succeed
+from tests.arena import raised
+
+
+@pytest.fixture(scope="session")
+def arena() -> Iterator[Cluster]:
+    """It already runs when it gets the file."""
+    sandbox.home("applications").databases.unlink(missing_ok=True)
+    with raised("applications", PG_EXTENSIONS="postgis-3") as cluster:
+        shutil.copy(ROOT / "docs" / "exemples" / "databases.yml", cluster.home.databases)
+        succeed(cluster, "up")
+        yield Cluster.load(cluster.home)
+
+
+@pytest.fixture(scope="session")
+def installed(arena: Cluster) -> Iterator[dict[str, Future[Application]]]:
+    """Each application by name; one that could not be installed raises when it is asked for."""
+    image, ca = _image.ensure(arena.settings), arena.home.pki / "server" / "ca.crt"
+    logins = {one: Login.read(succeed(arena, "db.password", one.name)) for one in ALL}
+    with _server.running(f"{arena.name}-applications", image, ca) as server:
+
+        def install(kind: type[Application]) -> Application:
+            application = kind(server)
+            application.install(logins[kind])
+            return application
+
+        with ThreadPoolExecutor(len(ALL)) as pool:
+            found = {kind.name: pool.submit(install, kind) for kind in ALL}
+        yield found

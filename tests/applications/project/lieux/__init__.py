@@ -1,0 +1,1 @@
+"""Places, found by their vector or their position."""

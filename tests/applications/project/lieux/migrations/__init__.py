@@ -1,0 +1,1 @@
+"""Its tables, and the extensions that they need."""

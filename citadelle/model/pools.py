@@ -36,5 +36,6 @@ def entries(s: Settings) -> list[Entry]:
             Entry(entry(name, "_session"), name, rw, True, alone, sessions),
         ]
     if any(role.list_databases for role in s.catalog.roles):
-        found.append(Entry(LISTING, LISTING, rw, False, 1, 2))
+        # By need: Tryton opens a second connection there while its first is in a transaction.
+        found.append(Entry(LISTING, LISTING, rw, False, 0, shared))
     return found

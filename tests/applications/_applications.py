@@ -14,7 +14,7 @@ import httpx
 from tests.applications._server import CA, SECONDS, Server, free_port
 
 PYPI = "/opt/pypi/bin"
-# Of the accounts inside the applications, which listen on the loopback for the time of a test.
+# Of the accounts inside the applications, which serve this machine alone, for the time of a test.
 PASSWORD = "essai-des-applications"
 
 
@@ -55,7 +55,7 @@ class Application:
 
     def __init__(self, server: Server) -> None:
         self.server, self.port = server, free_port()
-        self.home, self.log = f"/srv/{self.name}", f"/srv/{self.name}.log"
+        self.home, self.log = f"/tmp/{self.name}", f"/tmp/{self.name}.log"
         address, fresh = f"http://127.0.0.1:{self.port}", {"Connection": "close"}
         self.web = httpx.Client(base_url=address, headers=fresh, timeout=SECONDS, trust_env=False)
 

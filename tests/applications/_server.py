@@ -16,12 +16,12 @@ from citadelle.clients.confined import Confined
 
 # An application makes its tables, or answers, beside a cluster and three others on two cores.
 SECONDS = 600
-CA = "/srv/ca.crt"
+CA = "/tmp/ca.crt"
 
 
 @dataclass(frozen=True)
 class Server:
-    """A running container; /srv is where the applications write."""
+    """A running container; /tmp is where the applications write."""
 
     name: str
 
@@ -68,7 +68,7 @@ def free_port() -> int:
 @contextmanager
 def running(name: str, image: str, ca: Path) -> Iterator[Server]:
     """Have one for the time of a block, in place of what an interrupted run left."""
-    options = ("--init", "--tmpfs=/tmp", "--tmpfs=/srv:mode=1777", "--env=HOME=/srv")
+    options = ("--init", "--tmpfs=/tmp", "--env=HOME=/tmp")
     engine.docker("rm", "--force", name)
     try:
         Confined(image, "host", "nobody", options=options).detach(name, "sleep", "infinity")

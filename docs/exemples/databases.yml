@@ -16,6 +16,7 @@ databases:
   tryton:
     # Son bus et sa file de tâches attendent par LISTEN.
     pool_mode: session
+    # Une connexion par requête en cours, parfois deux ; au-delà, il attend.
     pool_size: 8
   # Site Django : ses migrations demandent ces extensions, et les trouvent déjà là.
   django:

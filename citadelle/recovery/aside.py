@@ -78,6 +78,7 @@ def bring(
             raise
     try:
         copy.wait(steps)
+        dropped.bring_back(copy, steps)
     except FailedError as error:
         drop(cluster)
         raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
@@ -103,11 +104,11 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
     copy.start(plan, request.identity)
 
 
-def require(cluster: Cluster, request: Request, database: str, steps: Steps) -> None:
+def require(cluster: Cluster, request: Request, database: str) -> None:
     """Raise CitadelleError, and drop the copy, unless it has this database."""
     copy = replace(copy_of(cluster), exported=bool(request.export))
-    dropped.bring_back(copy, database, steps)
-    if not copy.sql(f"SELECT oid FROM pg_database WHERE datname = {literal(database)};").strip():  # noqa: S608  # a literal
+    whole = f"datname = {literal(database)} AND datconnlimit <> {dropped.INVALID}"
+    if not copy.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
         drop(cluster)
         raise CitadelleError(
             f"La base « {database} » n'existait pas à ce moment : choisissez-en un entre sa "

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import re
 
-from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine
-from citadelle.model.quoting import literal
 from citadelle.recovery.copies import FOLDER, Copy
 
 # What DROP DATABASE first writes into datconnlimit, outside any transaction.
 INVALID = -2
-MARKED = """
+MARKED = f"""
 SELECT oid, pg_stat_file(format('base/%s/PG_VERSION', oid), true) IS NULL
-FROM pg_database WHERE datname = {} AND datconnlimit = {};
-"""
+FROM pg_database WHERE datconnlimit = {INVALID};
+"""  # noqa: S608  # a constant
 # Its last line has the timeline that was replayed, and where it was left.
 HISTORY = """
 SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history');
@@ -36,22 +34,25 @@ pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1
 """
 
 
-def bring_back(copy: Copy, database: str, steps: Steps) -> None:
-    """If a copy has this database half dropped, replay again, up to just before its removal."""
-    if not (said := copy.sql(MARKED.format(literal(database), INVALID)).strip()):
-        return
-    oid, gone = said.split("|")
-    if gone == "t":
-        console.print(
-            "Le rejeu a atteint la suppression de la base : il reprend, jusqu'avant elle."
-        )
-        plan = copy.plan() | {"lsn": _before_removal(copy, int(oid))}
-        copy.start(plan, copy.request() or "", fresh=False)
-        copy.wait(steps)
-    copy.sql(f"UPDATE pg_database SET datconnlimit = -1 WHERE oid = {int(oid)};")  # noqa: S608  # a number
+def bring_back(copy: Copy, steps: Steps) -> None:
+    """If a copy has a database half dropped, replay again, up to just before its removal."""
+    for oid, gone in _marked(copy):
+        if gone and "lsn" not in copy.plan() and (lsn := _before_removal(copy, oid)):
+            console.print("Le rejeu a atteint un DROP DATABASE : il reprend, jusqu'avant lui.")
+            copy.start(copy.plan() | {"lsn": lsn}, copy.request() or "", fresh=False)
+            copy.wait(steps)
+    for oid, gone in _marked(copy):
+        if not gone:
+            copy.sql(f"UPDATE pg_database SET datconnlimit = -1 WHERE oid = {oid};")  # noqa: S608  # a number
 
 
-def _before_removal(copy: Copy, oid: int) -> str:
+def _marked(copy: Copy) -> list[tuple[int, bool]]:
+    """Return the databases whose DROP has begun, and whether their files are gone."""
+    rows = (row.split("|") for row in copy.sql(MARKED).split())
+    return [(int(oid), gone == "t") for oid, gone in rows]
+
+
+def _before_removal(copy: Copy, oid: int) -> str | None:
     """Return the position of the last record before the one that removes a database's files."""
     timeline, high, low = FORK.findall(copy.sql(HISTORY))[-1]
     last, plan = (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS, copy.plan()
@@ -61,4 +62,4 @@ def _before_removal(copy: Copy, oid: int) -> str:
         said = engine.execute(copy.name, "sh", "-euc", RECORDS, "sh", segment, programs)
         if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", said):
             return found[1]
-    raise CitadelleError("La base est déjà à moitié supprimée : choisissez un moment antérieur.")
+    return None  # a DROP that was interrupted long before

@@ -21,7 +21,7 @@ from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal
-from citadelle.recovery import target
+from citadelle.recovery import dropped, target
 from citadelle.recovery.copies import Copy, FailedError, Request
 from citadelle.recovery.target import Plan
 
@@ -101,6 +101,7 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
         _start(copy, request, plan, steps)
     try:
         copy.wait(steps)
+        dropped.bring_back(copy, steps)
     except FailedError as error:
         try:
             after = cancel(cluster, steps)

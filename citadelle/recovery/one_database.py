@@ -68,7 +68,7 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
             confirm(repository.shown(moment, cluster.settings), slots)
 
         aside.bring(cluster, request, steps, agreed)
-        aside.require(cluster, request, request.base, steps)
+        aside.require(cluster, request, request.base)
         # Hours may have passed, and the primary changed.
         if oid != swap_.outside(of(cluster, request.base).ask, STAGING).get("oid"):
             oid = _carry(copy, request.base, steps)

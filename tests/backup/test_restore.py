@@ -16,7 +16,7 @@ from citadelle.apply.volumes import PGDATA, within
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import connect, engine
+from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
@@ -205,3 +205,23 @@ def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
 
     assert gone.strip() == "t"
     assert max(found.values()) > accident.before.timestamp()
+
+
+def test_cluster_goes_back_to_just_before_a_drop_database(arena: Cluster) -> None:
+    """Nothing else is committed meanwhile: replay meets the removal of its files first."""
+
+    def sql(text: str, database: str = "postgres") -> str:
+        leader = Patroni(arena).require_leader()
+        return postgres.run_sql(arena.topology, leader, text, database=database, seconds=300)
+
+    sql("CREATE DATABASE perdue;")
+    sql("CREATE TABLE public.lits AS SELECT 7 AS n;", "perdue")
+    moment = datetime.now(UTC)
+    sql("DROP DATABASE perdue;")
+
+    in_place.run(arena, Request(moment), lambda _: None, Steps())
+    try:
+        assert sql("TABLE public.lits;", "perdue").strip() == "7"
+    finally:
+        in_place.forget_former(arena)
+        sql("DROP DATABASE perdue;")

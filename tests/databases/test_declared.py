@@ -105,7 +105,9 @@ def test_profiles(site):
 )
 def test_who_is_kept_out(site, database, role, service):
     """Another network, an expired account, another application's database."""
-    with pytest.raises(psycopg.OperationalError, match=r"reject|authentication failed|no such user"):
+    with pytest.raises(
+        psycopg.OperationalError, match=r"reject|authentication failed|no such user"
+    ):
         site.run(database, role, "SELECT", service)
 
 

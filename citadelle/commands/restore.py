@@ -100,7 +100,7 @@ def _table(cluster: Cluster, request: Request, database: str, table: str) -> Non
     owner = cluster.settings.databases[database]
     password = "" if owner == cluster.settings.app_user else hidden(f"Mot de passe de {owner} : ")
     aside_.bring(cluster, request, Steps())
-    aside_.require(cluster, request, database, Steps())
+    aside_.require(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):
         aside_.take_back(cluster, table, database, password)
     aside_.drop(cluster)
@@ -109,7 +109,7 @@ def _table(cluster: Cluster, request: Request, database: str, table: str) -> Non
 def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
     aside_.bring(cluster, request, Steps())
     if named:
-        aside_.require(cluster, request, database, Steps())
+        aside_.require(cluster, request, database)
     aside_.deliver(cluster, Steps())
     port, owner = aside_.port(cluster), cluster.settings.databases[database]
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:

@@ -84,6 +84,8 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
 
 
 def _check_declared(cluster: Cluster, found: Plan) -> None:
+    for problem in found.observed.unstartable:
+        raise CitadelleError(problem)
     if found.observed.declarations and (leader := found.observed.health.leader):
         new = rollout.new_image(found.desired, found.observed, leader)
         declared.check(cluster.topology, leader, new_image=bool(new))

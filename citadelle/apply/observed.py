@@ -87,6 +87,8 @@ class Observed:
     declarations: tuple[Change, ...] = ()
     # Declared databases and slots that have vanished, in French.
     lost: tuple[str, ...] = ()
+    # Why its data would not start with the wanted settings.
+    unstartable: tuple[str, ...] = ()
     record: Record | None = None
     # What all nodes were last given to agree on (build/compose.env), and
     # those of its authorities that are still trusted.
@@ -131,6 +133,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         accounts=sql.reasons,
         declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
         lost=sql.lost,
+        unstartable=sql.unstartable,
         record=known,
         environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
         trusted=frozenset(

@@ -50,6 +50,7 @@ class Pending:
     reasons: tuple[str, ...] = ()
     differences: tuple[state.Difference, ...] = ()
     lost: tuple[str, ...] = ()
+    unstartable: tuple[str, ...] = ()
 
 
 def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda _: None) -> bool:
@@ -70,7 +71,8 @@ def pending(topology: Topology, leader: str) -> Pending:
     ]
     differences = tuple(state.differences(topology, found))
     reasons += ["bases et droits"] if differences or digest.strip() != _digest(s) else []
-    return Pending(tuple(reasons), differences, tuple(state.lost(s, found)))
+    lost, unstartable = tuple(state.lost(s, found)), tuple(state.unstartable(s, found))
+    return Pending(tuple(reasons), differences, lost, unstartable)
 
 
 def ensure_roles(

@@ -12,7 +12,7 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import extensions, slots, state
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
-from citadelle.model.catalog import Database, Extension, Pairs, Profile, refusal
+from citadelle.model.catalog import Database, Extension, Pairs, Profile, Slot, refusal
 from citadelle.model.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -56,7 +56,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
 def _trial(one: Database, *, new: bool) -> str:
     sql = _settings("template1", one.settings, ())
     if new and one.locale not in ("", "C", "C.UTF-8"):
-        sql += "SET LOCAL icu_validation_level = error;\n"
+        sql += "SET LOCAL icu_validation_level = error; CREATE SCHEMA IF NOT EXISTS citadelle;\n"
         sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
     return sql
 
@@ -79,7 +79,7 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
         raise CitadelleError("\n".join(problems))
     run = partial(run_sql, topology, leader)
     databases = [one for one in s.catalog.databases if (DATABASE, one.name) in differences]
-    holders = [one.holder(profile) for one in databases for profile in state.profiles(s, one)]
+    holders = [one.holder(p) for one in s.catalog.databases for p in state.profiles(s, one)]
     roles = [*(role.name for role in s.catalog.roles), *holders]
     run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
     for one in databases:
@@ -89,12 +89,11 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
             _database(topology, leader, one, before, new=one.name not in found.databases)
         except CitadelleError as error:
             problems.append(_refused(one, error))
-    run("".join(_others(differences.values())))
+    run("".join(_others(differences.values(), record=not problems)))
     for one in s.catalog.databases if found.logical and not problems else ():
         for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
             tell(f"slot {slot.name}")
-            slots.create(topology, leader, one.name, slot)
-            run(_recorded((SLOT, slot.name), differences[SLOT, slot.name].now))
+            _slot(topology, leader, slot, differences[SLOT, slot.name], slot.name in found.slots)
     if problems:
         raise CitadelleError("\n".join(problems))
     return True
@@ -106,6 +105,13 @@ def again(topology: Topology, leader: str, one: Database) -> None:
     holders = {one.holder(profile) for profile in state.profiles(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
     _database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
+
+
+def _slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
+    if unread := not there or one.before == state.CREATING:
+        run_sql(topology, leader, _recorded(one.key, state.CREATING))
+    slots.create(topology, leader, one.now["database"], slot, unread=unread)
+    run_sql(topology, leader, _recorded(one.key, one.now))
 
 
 def creation(s: Settings, one: Database) -> str:
@@ -144,7 +150,9 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
     if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
         if not _possible(topology, leader, wanted):
             return
-        extensions.create(topology, leader, one.name, one.owner, wanted)
+        there = extensions.create(topology, leader, one.name, one.owner, wanted)
+        for moved in (e for e in wanted if e.schema not in ("", there[e.name])):
+            raise CitadelleError(f"{moved.name} est, et reste, dans le schéma {there[moved.name]}")
     if one.slots or one.servers:
         relay = topology.address("import", "pg")
         inside(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
@@ -174,18 +182,27 @@ def _settings(database: str, settings: Pairs, former: Iterable[str]) -> str:
     order = f"ALTER DATABASE {identifier(database)}"
     sql = "".join(f"{order} RESET {identifier(name)};\n" for name in former)
     for name, value in settings:
-        items = [item.strip().strip('"') for item in value.split(",")] if name in LISTS else [value]
+        items = [*map(_folded, value.split(","))] if name in LISTS else [value]
         sql += f"{order} SET {identifier(name)} = {', '.join(map(literal, items))};\n"
     return sql
 
 
-def _others(differences: Iterable[Difference]) -> Iterator[str]:
-    """Yield the SQL of roles, and of what is no longer declared."""
+def _folded(item: str) -> str:
+    """Return a name of a list as PostgreSQL reads it: in lower case, unless it is quoted."""
+    item = item.strip()
+    return item[1:-1].replace('""', '"') if item.startswith('"') else item.lower()
+
+
+def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:
+    """Yield the SQL of roles, and of what is no longer declared.
+
+    Without ``record``, a database may be missing: who acts as its owner is gone through again.
+    """
     for one in differences:
         if one.key[0] == ROLE and one.now:
             now, before = defaultdict(str, one.now), defaultdict(str, one.before)
             yield render.template("postgresql/role.sql.j2", role=one.key[1], now=now, before=before)
-            yield _recorded(one.key, one.now)
+            yield _recorded(one.key, one.now if record else one.now | {"sql": ""})
         elif not one.now:
             yield forgetting(one.key)
 

@@ -46,6 +46,7 @@ def create(
     there = installed(topology, leader, database)
     if not (missing := [one for one in wanted if one.name not in there]):
         return there
+    missing.sort(key=lambda one: not one.schema)  # else it might come as another's dependency
     sql = render.template(TEMPLATE, extensions=missing, owner=owner, update=0, seconds=WAIT_SECONDS)
     run_sql(topology, leader, sql, database=database, seconds=SECONDS)
     return installed(topology, leader, database)

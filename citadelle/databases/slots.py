@@ -21,7 +21,8 @@ SELECT slot_name FROM pg_replication_slots
 WHERE failover AND NOT temporary AND invalidation_reason IS NULL
 """
 # The reload wakes the standby's worker, which sleeps up to 30 s between two copies.
-COPIED = f"SELECT WHERE NOT pg_reload_conf(); {USABLE} AND synced;"
+WAKE = "SELECT WHERE NOT pg_reload_conf();"
+COPIED = f"{WAKE} {USABLE} AND synced;"
 # Lets a slot advance over an idle cluster.
 SNAPSHOT = "SELECT WHERE pg_log_standby_snapshot() IS NULL;"
 DESCRIBED = """
@@ -33,21 +34,24 @@ FROM pg_replication_slots WHERE slot_name = {};
 """
 
 
-def create(topology: Topology, leader: str, database: str, slot: Slot) -> None:
-    """Make one unless it is there; return once the standby that would succeed has its copy."""
+def create(topology: Topology, leader: str, database: str, slot: Slot, *, unread: bool) -> None:
+    """Make one unless it is there; return once the standby that would succeed has its copy.
+
+    One that is ``unread`` may be advanced meanwhile: nobody counts on what it has.
+    """
     inside = partial(run_sql, topology, leader, database=database, seconds=CHECKPOINT_SECONDS)
     name = literal(slot.name)
-    made = inside(
+    inside(
         f"SELECT pg_create_logical_replication_slot({name}, {literal(slot.plugin)}, "  # noqa: S608  # literals
         f"failover => true) WHERE {name} NOT IN (SELECT slot_name FROM pg_replication_slots);"
     )
-    # Only of a slot that nobody has read yet.
-    advance = f"SELECT pg_replication_slot_advance({name}, pg_current_wal_flush_lsn());"
+    advance = "SELECT pg_replication_slot_advance(slot_name, pg_current_wal_flush_lsn()) "
+    advance += f"FROM pg_replication_slots WHERE slot_name = {name} AND NOT active;"
 
     def missing() -> str | None:
         nodes = run_sql(topology, leader, SYNCHRONOUS).split()
         if late := [node for node in nodes if _lacks(topology, node, [slot.name])]:
-            inside(SNAPSHOT + (advance if made else ""))
+            inside(SNAPSHOT + (advance if unread else ""))
         return f"pas encore sur {', '.join(late)}" if late else None
 
     advice = "Une transaction longue le retient : relancez après sa fin, son consommateur lancé."
@@ -84,6 +88,16 @@ def drop(topology: Topology, leader: str, name: str) -> None:
     if run_sql(topology, leader, f"SELECT active {found};").strip() == "t":
         raise CitadelleError(f"Un consommateur lit le slot {name} : arrêtez-le d'abord.")
     run_sql(topology, leader, f"SELECT pg_drop_replication_slot(slot_name) {found};")
+
+    def kept() -> str | None:
+        """A standby that restarted with it, and a lower wal_level, would stay down."""
+        for node in topology.pg:
+            with suppress(CitadelleError):  # one that is down has no say
+                if run_sql(topology, node, f"{WAKE} SELECT slot_name {found};").strip():
+                    return f"encore sur {node}"
+        return None
+
+    wait_until(kept, f"Copies du slot {name}", READY_SECONDS)
 
 
 def described(topology: Topology, leader: str, name: str) -> str:

@@ -21,19 +21,24 @@ Key = tuple[str, str]
 # What is applied, without its empty values; in citadelle.declared, what was.
 Spec = dict[str, Any]
 REMOVED: Spec = {"removed": True}
+# Of a slot that nobody has read yet.
+CREATING: Spec = {"creating": True}
 # In a spec, and not for a plan to show.
 INTERNAL = ("sql", "oid")
 # Prints one line, or two once citadelle.declared is there.
 QUERY = r"""
 SELECT json_build_object(
   'databases', (SELECT json_object_agg(datname, json_build_object('oid', oid::int8,
-      'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate)))
+      'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate),
+      'creators', ARRAY(SELECT pg_get_userbyid(grantee) FROM aclexplode(datacl)
+        WHERE privilege_type = 'CREATE' AND grantee NOT IN (0, datdba))))
     FROM pg_database),
   'roles', (SELECT json_object_agg(rolname, rolsuper) FROM pg_roles),
   'slots', (SELECT coalesce(json_object_agg(slot_name, json_build_object('database', database,
       'plugin', plugin, 'failover', failover, 'lost', invalidation_reason IS NOT NULL)), '{}')
     FROM pg_replication_slots WHERE slot_type = 'logical'),
-  'logical', current_setting('wal_level') = 'logical');
+  'logical', current_setting('wal_level') = 'logical'
+    AND EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync'));
 SELECT $$SELECT jsonb_agg(jsonb_build_array(kind, name, spec)) FROM citadelle.declared$$
 WHERE to_regclass('citadelle.declared') IS NOT NULL \gexec
 """
@@ -46,6 +51,7 @@ class State:
     databases: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     roles: Mapping[str, bool] = field(default_factory=dict)
     slots: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    # A slot can be made, and a synchronous standby would copy it.
     logical: bool = False
     applied: Mapping[Key, Spec] = field(default_factory=dict)
 
@@ -59,7 +65,8 @@ class State:
     def vanished(self, key: Key) -> bool:
         """Tell whether a database or a slot was made, and is no longer there."""
         there = {DATABASE: self.databases, SLOT: self.slots}.get(key[0])
-        return there is not None and key in self.applied and key[1] not in there
+        made = self.applied.get(key, CREATING) != CREATING
+        return there is not None and made and key[1] not in there
 
 
 @dataclass(frozen=True)
@@ -114,7 +121,7 @@ def differences(topology: Topology, state: State) -> list[Difference]:
 def wanted(topology: Topology, state: State) -> dict[Key, Spec]:
     """Return the spec of all that is declared."""
     s = topology.settings
-    found = {(ROLE, role.name): _stored(_role(s, role)) for role in s.catalog.roles}
+    found = {(ROLE, role.name): _stored(_role(s, role, state)) for role in s.catalog.roles}
     for one in s.catalog.databases:
         found[DATABASE, one.name] = spec(
             topology, one, state.databases.get(one.name, {}).get("oid")
@@ -154,10 +161,11 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
     return _stored(values)
 
 
-def _role(s: Settings, role: Role) -> Spec:
+def _role(s: Settings, role: Role, state: State) -> Spec:
     known = {one.name: one for one in s.catalog.databases}
     holders = {known[name].holder(profile) for name, profile in role.databases}
     owned = (known[n] for n, p in s.catalog.profiles(role).items() if p is Profile.OWNER)
+    owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
     return {
         "group": role.group,
         "member_of": sorted({*holders, *role.groups} - {role.name}),
@@ -207,8 +215,11 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
                 role.line, f"« {role.name} » est un superutilisateur : prenez un autre nom"
             )
     for one in s.catalog.databases:
-        owner = state.applied.get((DATABASE, one.name), {}).get("owner")
-        there = {**state.databases.get(one.name, {}), "owner": owner}
+        there = {**state.databases.get(one.name, {})}
+        # Of one that an earlier release made, or whose line was removed, only its rights tell.
+        creators = () if one.owner in (all_ := there.get("creators", ())) else all_
+        recorded = state.applied.get((DATABASE, one.name), {}).get("owner")
+        there["owner"] = recorded or ", ".join(creators)
         for key in ("encoding", "locale", "owner"):
             if (asked := getattr(one, key)) and (found := there.get(key)) and asked != found:
                 yield refusal(
@@ -224,3 +235,12 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
                     f"un slot {slot.name} existe, d'une autre base, d'un autre plugin ou sans "
                     f"failover : « invoke db.slot {slot.name} --drop », ou un autre nom",
                 )
+
+
+def unstartable(s: Settings, state: State) -> Iterator[str]:
+    """Yield why PostgreSQL would not start again with these settings."""
+    if state.slots and s.pg_shared["wal_level"] != "logical":
+        yield (
+            f"Sans wal_level=logical, PostgreSQL ne démarre pas tant qu'il a des slots logiques "
+            f"({', '.join(state.slots)}) : « invoke db.slot NOM --drop » d'abord."
+        )

@@ -9,7 +9,7 @@ import difflib
 import re
 import unicodedata
 from collections.abc import Callable, Collection, Iterator, Mapping
-from datetime import date, datetime
+from datetime import date
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -137,7 +137,7 @@ def _locale(value: str) -> str:
 def _profile(value: str) -> Profile:
     if found := PROFILES.get(re.sub(r"[^a-z]", "", spelling.folded(value))):
         return found
-    raise ValueError(f"profil « {value} » refusé (choix : {', '.join(Profile)})")
+    raise ValueError(f"profil « {value} » refusé (« base: profil » ; {', '.join(Profile)})")
 
 
 def _yes(value: str) -> bool:
@@ -167,9 +167,9 @@ def _address(value: str) -> str:
 
 def _day(value: str) -> str:
     try:
-        if "/" in value:
-            return datetime.strptime(value, "%d/%m/%Y").date().isoformat()  # noqa: DTZ007  # a day
-        return date.fromisoformat(value).isoformat()
+        parts = re.split(r"[-/.]", value)
+        year, month, day = parts if len(parts[0]) == len("2027") else reversed(parts)
+        return date.fromisoformat(f"{year}-{month:0>2}-{day:0>2}").isoformat()
     except ValueError:
         raise ValueError(f"« {value} » n'est pas une date (2027-06-30 ou 30/06/2027)") from None
 
@@ -229,7 +229,11 @@ def _pairs(node: Node) -> Iterator[tuple[Node, Node]]:
     """Yield the keys and values of a mapping; in a list, a name may stand alone."""
     for item in _items(node):
         if isinstance(item, MappingNode):
-            yield from item.value
+            own = [pair for pair in item.value if not pair[0].tag.endswith(":merge")]
+            names = [key.value for key, _ in own]
+            for _, merged in (pair for pair in item.value if pair not in own):  # <<: *model
+                yield from (pair for pair in _pairs(merged) if pair[0].value not in names)
+            yield from own
         else:
             yield item, ScalarNode(":null", "", item.start_mark)
 
@@ -255,9 +259,12 @@ class _Reader:
 
     def fields(self, node: Node, readers: Readers) -> dict[str, Any]:
         """Return the values of a mapping's known keys; a key without a value is absent."""
+        spelt: dict[str, str] = {}
 
         def read(key: Node, value: Node) -> tuple[str, Any] | None:
             word = _scalar(partial(_known, readers), key)
+            if spelt.setdefault(word, key.value) != key.value:
+                raise _WrongError(refusal(_line(key), f"{word} est défini deux fois"))
             return None if _empty(value) else (word, readers[word](value))
 
         return dict(filter(None, self.each(read, node)))
@@ -325,6 +332,8 @@ class _Reader:
 
 def _extension(key: Node, schema: Node) -> Extension:
     where = "" if _empty(schema) else _scalar(name, schema)
+    if spelling.SYNONYMS.get(where.lower(), where.lower()) in ("oui", "non"):
+        raise _WrongError(refusal(_line(key), f"{key.value} : son nom seul, ou suivi d'un schéma"))
     return Extension(_scalar(_word, key).lower().replace("pgvector", "vector"), where, _line(key))
 
 

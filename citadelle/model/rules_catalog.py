@@ -84,6 +84,10 @@ def _slots(s: Settings, database: Database) -> Iterator[str]:
             yield refusal(slot.line, "un slot demande wal_level=logical : ôtez-le de PG_SETTINGS")
         if dict(s.pg_settings).get("hot_standby_feedback", "on").lower() in ("off", "false", "0"):
             yield refusal(slot.line, "un slot demande hot_standby_feedback=on (PG_SETTINGS)")
+        if slot.role in s.databases.values():
+            yield refusal(
+                slot.line, f"« {slot.role} » y perdrait PgBouncer : prenez un compte à part"
+            )
         if any(role.group for role in s.catalog.roles if role.name == slot.role):
             yield refusal(slot.line, f"« {slot.role} » est un groupe : nommez un compte")
 
@@ -107,8 +111,14 @@ def _memberships(s: Settings, role: Role) -> Iterator[str]:
         if database not in s.databases:
             yield f"{name} : la base « {database} » n'est pas déclarée"
     for group in role.groups:
-        if not known[group].group:
+        if all(one.name != group for one in s.declared.roles):
+            yield f"{name} : le groupe « {group} » n'est pas déclaré (« +{group}: »)"
+        elif not known[group].group:
             yield f"{name} : « {group} » est un compte, pas un groupe (« +{group}: »)"
+    profiles = {b: p for b, p in s.catalog.profiles(role).items() if b in s.databases}
+    owners = {s.databases[base] for base, profile in profiles.items() if profile is Profile.OWNER}
+    for base in (b for b, p in profiles.items() if p != Profile.OWNER and s.databases[b] in owners):
+        yield f"{name} a déjà les droits de {s.databases[base]}, qui a aussi « {base} »"
     if role in s.catalog.groups_of(role):
         yield f"« {name} » est son propre membre"
 

@@ -109,6 +109,14 @@ note_message(char type, const char *body)
 	else if (type == PqMsg_CommandComplete && unreported)
 		unreported = strcmp(body, "DEALLOCATE ALL") != 0;	/* PgBouncer reads this tag */
 	analysing = false;
+	/*
+	 * Their types are those of the first Parse, and PgBouncer sends no other on this connection. At
+	 * once: past a savepoint, the client could commit and then take this for a failure.
+	 */
+	if (outdated && type == PqMsg_ReadyForQuery)
+		ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE),
+				errmsg("the parameter types of a pooled prepared statement are out of date"),
+				errhint("Connect again. After changing a column's type, run RECONNECT in PgBouncer."));
 }
 
 void
@@ -166,11 +174,6 @@ reset_statements(void)
 {
 	if (unreported)
 		ereport(FATAL, errmsg("the pooler was not told that its prepared statements are gone"));
-	/* Their types are those of the first Parse, and PgBouncer sends no other on this connection. */
-	if (outdated)
-		ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE),
-				errmsg("the parameter types of a pooled prepared statement are out of date"),
-				errhint("Connect again. After changing a column's type, run RECONNECT in PgBouncer."));
 	if (unnamed)
 	{
 		/*

@@ -156,3 +156,14 @@ def test_slot_that_is_gone_is_reported_and_not_made_anew(site, other):
 
     assert "Le slot abonne est perdu" in site.task("up")
     assert "n'existe plus" in site.task("db.slot", "abonne")
+
+
+@pytest.mark.usefixtures("other")
+def test_last_line_is_not_removed_while_a_slot_is_there(site):
+    """PostgreSQL would not start again."""
+    text = site.home.databases.read_text(encoding="utf-8")
+    site.write("databases: {registre: }")
+    try:
+        assert "invoke db.slot NOM --drop" in site.task("up", code=2)
+    finally:
+        site.write(text)

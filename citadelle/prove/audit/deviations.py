@@ -52,7 +52,7 @@ class Deviation:
 
 def accepted() -> dict[str, Deviation]:
     """Return the project's deviations and the site's, which replace those of the same control."""
-    return load() | (load(OWN) if OWN.exists() else {})
+    return load() | (load(OWN) if SITE != ROOT and OWN.exists() else {})
 
 
 def load(file: Path = FILE) -> dict[str, Deviation]:

@@ -77,6 +77,14 @@ def test_nothing_declared_is_the_cluster_of_env(text):
         ("roles:|  +a: {groups: b}|  +b: {groups: a}", "ligne 2 : « a » est son propre membre"),
         ("roles:|  r:|    networks:|    - 10.0.0.0/8|    - 10.1.2.3/8", "ligne 5 : « 10.1.2.3/8 »"),
         ("roles:|  r: {expires: 31/02/2027}", "ligne 2 : « 31/02/2027 » n'est pas une date"),
+        ("roles:|  +med:|  r: {groups: [medd]}", "ligne 3 : r : le groupe « medd » n'est pas"),
+        ("databases:|  a: {slots: {s: {role: a}}}", "ligne 2 : « a » y perdrait PgBouncer"),
+        ("databases:|  a: {extensions: {cube: true}}", "ligne 2 : cube : son nom seul"),
+        ("databases:|  a: {pool-size: 1, pool_size: 2}", "ligne 2 : pool_size est défini deux"),
+        (
+            "databases: {a: , b: {owner: a}}|roles:|  r: {databases: {a: owner, b: ro}}",
+            "ligne 3 : r a déjà les droits de a",
+        ),
         ("roles:|  app_bis:", "ligne 2 : « app_bis » est le nom d'un autre compte"),
     ],
 )
@@ -147,3 +155,13 @@ def test_database_that_a_role_names_stays_in_the_file(tmp_path):
     with pytest.raises(CitadelleError, match="corrigez d'abord"):
         catalog_edit.remove(factory.cluster(home, databases=EXAMPLE), "DPI-Prod")
     assert home.databases.read_text(encoding="utf-8") == EXAMPLE
+
+
+def test_anchors_and_dates():
+    """Fifty databases repeat one model; a day is written from either end."""
+    text = "databases: {a: &m {locale: C, pool_size: 3}, b: {<<: *m, pool_size: 4}}"
+    days = ("2027-06-30", "2027/6/30", "30.06.2027", "30/6/2027")
+    roles = (catalog_file.parse(f"roles: {{r: {{expires: {day}}}}}").roles[0] for day in days)
+
+    assert [(d.locale, d.pool_size) for d in catalog_file.parse(text).databases][1] == ("C", 4)
+    assert {role.expires for role in roles} == {"2027-06-30"}

@@ -124,7 +124,7 @@ def test_each_node_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def sql(_cluster: Cluster, node: str, query: str) -> tuple[str, ...]:
         lines = (bad if node == PG[-1] else GOOD) if query == hba.QUERY else ()
-        return tuple(f"1||{line}" for line in lines)
+        return tuple(_row(f"1||{line}") for line in lines)
 
     monkeypatch.setattr(hba, "sql", sql)
     (control,) = [c for c in hba.CONTROLS if c.identifier == "PG-06"]

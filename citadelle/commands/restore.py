@@ -31,7 +31,7 @@ from citadelle.observe import show
 from citadelle.recovery import aside as aside_
 from citadelle.recovery import in_place, one_database
 from citadelle.recovery.copies import Request
-from citadelle.recovery.swap import Swap
+from citadelle.recovery.swap import Swap, outside
 
 LATEST = "dernier"
 
@@ -79,7 +79,7 @@ def restore(
                 "reviendrait en arrière. Rien n'a été touché."
             )
         cluster = current_cluster()
-        database = show.declared(cluster.settings, base)
+        database = _declared(cluster, base)
         request = _request(cluster, to, from_)
         if table:
             _table(cluster, request, database, table)
@@ -94,6 +94,16 @@ def restore(
             steps = Steps()
             in_place.run(cluster, request, lambda text: _confirm(cluster, text), steps)
             lifecycle.report(cluster, steps)
+
+
+def _declared(cluster: Cluster, base: str) -> str:
+    try:
+        return show.declared(cluster.settings, base)
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{error}\nSi « invoke db.drop » l'a supprimée : déclarez-la de nouveau dans "
+            "databases.yml, avec le même propriétaire, « invoke up », puis relancez."
+        ) from None
 
 
 def _table(cluster: Cluster, request: Request, database: str, table: str) -> None:
@@ -164,7 +174,7 @@ def _tell_kept(swap: Swap) -> None:
             f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"
             f"  le supprimer : invoke db.drop {shlex.quote(name)}"
         )
-    here = swap.today()["slots"]
+    here = outside(swap.ask, swap.database.name).get("slots", [])
     for slot in (slot.name for slot in swap.database.slots if slot.name not in here):
         _say(
             f"Le slot {slot} ne suit pas cette base : « invoke db.slot {slot} --drop », puis "

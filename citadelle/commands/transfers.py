@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
@@ -27,6 +28,7 @@ from citadelle.databases import (
     loader,
     loading,
     transfer,
+    unfinished,
 )
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.filling import Outcome
@@ -60,7 +62,10 @@ def db_load(_c: Context, file: str, base: str = "", owner: str = "") -> None:
         cluster, steps = current_cluster(), Steps()
         topology, leader = cluster.topology, Patroni(cluster).require_leader()
         keys: dict[str, object] = {"owner": named(owner) if owner else ""}
-        if base:  # before a long reading
+        # Another file under the same name is another command.
+        command = json.dumps(["load", str(path.resolve()), path.stat().st_mtime_ns, owner])
+        # Before a long reading.
+        if base and not unfinished.find(topology, leader, named(base), command):
             _target(cluster, leader, named(base), keys)
         with (
             steps.step("Lecture du dump") as tell,
@@ -70,11 +75,12 @@ def db_load(_c: Context, file: str, base: str = "", owner: str = "") -> None:
         name = named(base or survey.name or path.resolve().name.partition(".")[0])
         if new := name not in cluster.settings.databases:
             keys |= loading.declaration(name, survey)
-        target = _target(cluster, leader, name, keys)
-        with steps.step(f"Chargement de « {plain(name)} »") as tell:
-            sql = dump_files.lines(topology, leader, path, tell)
-            outcome = loading.load(topology, leader, target, survey, sql, tell)
-        _serve(cluster, target, keys if new else {}, outcome)
+        if not (outcome := _resumed(cluster, leader, name, command)):
+            target = _target(cluster, leader, name, keys)
+            with steps.step(f"Chargement de « {plain(name)} »") as tell:
+                sql = dump_files.lines(topology, leader, path, tell)
+                outcome = loading.load(topology, leader, target, survey, sql, tell, command=command)
+        _serve(cluster, name, keys if new else {}, outcome)
 
 
 @task(
@@ -93,15 +99,30 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         there = declared.look(cluster.topology, leader).databases
         if source in SYSTEM_DATABASES or source not in there:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
+        one = s.catalog.database(source) if source in s.databases else Database(source, source)
+        if outcome := _resumed(cluster, leader, name, command := json.dumps(["clone", source])):
+            _serve(cluster, name, {} if name in s.databases else _like(one), outcome)
+            return
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
-        one = s.catalog.database(source) if source in s.databases else Database(source, source)
         target = _target(cluster, leader, name, keys := _like(one))
         theirs = [*map(one.holder, Profile), *(suffixed(one.owner, e) for e in (SECOND, READER))]
         with Steps().step(f"Copie de « {plain(source)} »") as tell:
             origin = transfer.Source.node(cluster.topology, leader, source)
-            outcome = transfer.copy(cluster, origin, target, tell, apart_from=theirs)
-        _serve(cluster, target, keys, outcome)
+            outcome = transfer.copy(
+                cluster, origin, target, tell, apart_from=theirs, command=command
+            )
+        _serve(cluster, name, keys, outcome)
+
+
+def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
+    """Return what this command had loaded under this name, if it was cut short after that."""
+    if not (found := unfinished.find(cluster.topology, leader, name, command)):
+        return None
+    said = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
+    console.print(plain(said), soft_wrap=True)
+    loader.clear(cluster.topology, leader)
+    return Outcome(found["relations"], found["rows"], tuple(found["notes"]))
 
 
 def _like(one: Database) -> dict[str, object]:
@@ -155,22 +176,24 @@ def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
     return target
 
 
-def _serve(cluster: Cluster, one: Database, keys: Mapping[str, object], outcome: Outcome) -> None:
+def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome) -> None:
     """Declare a database that is whole, and say how to enter it."""
     warn(outcome.notes)
     try:
-        cluster = declare(cluster, one.name, keys)
+        cluster = declare(cluster, name, keys)
     except CitadelleError as error:
         raise CitadelleError(
-            f"{error}\n« {one.name} » est chargée : « invoke db.add » finit de l'ouvrir."
+            f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
         ) from None
+    one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
     rows = f" ; lignes copiées : {count(outcome.rows)}" if outcome.rows else ""  # not by INSERT
     held = f"Tables, vues et séquences : {count(outcome.relations)}{rows}"
     console.print(plain(f"« {one.name} » est prête. {held}."), soft_wrap=True)
-    if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), one.owner):
+    if accounts.may_enter(cluster.topology, leader, one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:
         give_password(cluster, one.name, one.owner)
+    unfinished.forget(cluster.topology, leader, name)
 
 
 @task(
@@ -186,11 +209,16 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
         leader = Patroni(cluster).require_leader()
         one = dropping.look(cluster.topology, leader, name)
+        future = cluster
         if listed := name in cluster.settings.databases:
-            catalog_edit.removed(cluster, name)
+            future = catalog_edit.removed(cluster, name)[1]
             if not one.begun:
                 planning.refuse_pending(cluster)
         console.print(plain(_described(one)), soft_wrap=True)
+        if going := dropping.roles_of(future.topology, leader, one)[1]:
+            console.print(
+                plain(f"Rôles qui partent avec elle : {', '.join(going)}."), soft_wrap=True
+            )
         if not yes:
             confirm(f"Tapez « {name} » pour la supprimer : ", name, "Rien n'a été supprimé.")
         dropping.begin(cluster.topology, leader, one)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
@@ -37,9 +38,17 @@ SELECT json_build_object(
 SELECT format('SELECT json_agg(owner) FROM citadelle.dropping WHERE name = %L', {name})
 WHERE to_regclass('citadelle.dropping') IS NOT NULL \gexec
 """
+# Those that nothing names outside of this database, each with its groups; but for the groups that
+# came with a dump, which enter no database.
 UNUSED = """
-SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles r WHERE rolname IN ({})
-AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid);
+SELECT coalesce(json_object_agg(rolname, ARRAY(
+  SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid
+  AND (shobj_description(roleid, 'pg_authid') IS DISTINCT FROM {brought}
+    OR pg_get_userbyid(roleid) = ANY (ARRAY[{serving}]::name[])))), json_build_object())
+FROM pg_roles r WHERE rolname = ANY (ARRAY[{roles}]::name[])
+AND NOT EXISTS (SELECT FROM pg_shdepend s WHERE refobjid = r.oid AND NOT EXISTS (
+  SELECT FROM pg_database d WHERE datname = {name}
+  AND (s.dbid = d.oid OR (s.classid = 'pg_database'::regclass AND s.objid = d.oid))));
 """
 
 
@@ -80,6 +89,33 @@ def look(topology: Topology, leader: str, name: str) -> Doomed:
     return Doomed(name, there["size"], there["sessions"], own, known, holders, applied, bool(noted))
 
 
+def roles_of(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], list[str]]:
+    """Return its roles, and those that go with it; ``topology`` no longer declares it."""
+    catalog = topology.settings.catalog
+    serving = {role.name for role in catalog.roles}
+    serving |= {other.holder(profile) for other in catalog.databases for profile in Profile}
+    roles = sorted(one.holders)
+    roles += [
+        suffixed(o, end) for o in sorted(one.owners - serving) for end in (SECOND, READER, "")
+    ]
+    roles = [role for role in roles if role not in serving]
+    sql = UNUSED.format(
+        name=literal(one.name),
+        brought=literal(loader.BROUGHT),
+        serving=", ".join(map(literal, sorted(serving))),
+        roles=", ".join(map(literal, roles)),
+    )
+    return roles, without_access(json.loads(run_sql(topology, leader, sql)))
+
+
+def without_access(groups: Mapping[str, Collection[str]]) -> list[str]:
+    """Return those of these roles that are members of no role that stays."""
+    going = {*groups}
+    while staying := {role for role in going if not going.issuperset(groups[role])}:
+        going -= staying
+    return sorted(going)
+
+
 def begin(topology: Topology, leader: str, one: Doomed) -> None:
     """Note what :func:`finish` will need, should this command be killed."""
     rows = ", ".join(f"({literal(one.name)}, {literal(owner)})" for owner in ("", *one.owners))
@@ -94,15 +130,7 @@ def finish(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], lis
         slots.drop(topology, leader, slot)
     order = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
     run_sql(topology, leader, order, seconds=CHECKPOINT_SECONDS)
-    catalog = topology.settings.catalog
-    serving = {role.name for role in catalog.roles}
-    serving |= {other.holder(profile) for other in catalog.databases for profile in Profile}
-    roles = sorted(one.holders)
-    roles += [
-        suffixed(o, end) for o in sorted(one.owners - serving) for end in (SECOND, READER, "")
-    ]
-    roles = [role for role in roles if role not in serving]
-    unused = json.loads(run_sql(topology, leader, UNUSED.format(", ".join(map(literal, roles)))))
+    roles, unused = roles_of(topology, leader, one)
     keys = [(DATABASE, one.name), *((SLOT, slot) for slot in one.slots)]
     sql = "".join(f"DROP ROLE {identifier(role)};\n" for role in unused)
     sql += "".join(map(declared.forgetting, (*keys, *((ROLE, role) for role in unused))))

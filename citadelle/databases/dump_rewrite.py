@@ -39,6 +39,9 @@ class Roles:
 
     The session may become the ``kept`` ones. All that the ``merged`` ones have goes to ``owner``;
     the ``ignored`` ones are granted nothing; the ``new`` ones do not exist yet.
+
+    Among the merged, ``cluster`` has the cluster's own, each with its name here, and ``former`` is
+    the application's at the source. With ``same``, the cluster's own keep what they were granted.
     """
 
     owner: str
@@ -46,10 +49,23 @@ class Roles:
     merged: frozenset[str] = frozenset()
     ignored: frozenset[str] = frozenset()
     new: frozenset[str] = frozenset()
+    cluster: Mapping[str, str] = field(default_factory=dict)
+    former: str = ""
+    same: bool = False
 
     def named(self, role: str) -> str:
         """Return, for SQL, who stands for a role."""
         return identifier(self.owner if role in self.merged else role)
+
+    def grantee(self, role: str) -> str:
+        """Return, for SQL, who gets what a role was granted."""
+        return identifier(self.cluster.get(role, role)) if self.same else self.named(role)
+
+    def subject(self, role: str, *, restrictive: bool) -> str:
+        """Return, for SQL, whom a policy names: the owner sees no rows that were another's."""
+        if role not in self.cluster and (restrictive or role == self.former):
+            return self.named(role)
+        return identifier(self.cluster.get(role, role))
 
     def becoming(self, role: str = "") -> str:
         """Return SQL after which the session acts as a role; without one, as at its start."""
@@ -74,6 +90,8 @@ class Rewriter:
     later: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
+    # What was the cluster's own roles', and goes to the owner.
+    given: list[str] = field(default_factory=list)
     relations: list[str] = field(default_factory=list)
     rows: int = 0
     begun: bool = False
@@ -107,13 +125,44 @@ class Rewriter:
             return self.roles.becoming()
         if found := one.match(shapes.ACTOR):
             return self.roles.becoming(one.name(found))
-        if found := one.match(shapes.MAPPING):  # each role makes its own
-            own = one.replaced(found, 1, self.roles.named(one.name(found))).text
-            return f"{self.roles.becoming(one.name(found))}\n{own}\n{self.roles.becoming()}"
-        for pattern in (shapes.OWNER, shapes.DEFAULTS, shapes.GRANTEE, shapes.POLICY):
+        if found := one.match(shapes.MAPPING):
+            return self._mapping(one, found)
+        if found := one.match(shapes.POLICY):
+            return self._policy(one, found)
+        return self._owned(one)
+
+    def _owned(self, one: Statement) -> str:
+        found = one.match(shapes.DEFAULTS)
+        if found and self.trusted and self.roles.same and one.name(found) in self.roles.cluster:
+            # For the owner, they would open all that the application creates from now on.
+            self.later.append(one.text)
+            return ""
+        if (found := one.match(shapes.OWNER)) and one.name(found) in self.roles.cluster:
+            self.given.append(one.text[len("ALTER ") : found.start(1) - len(" OWNER TO ")])
+        for pattern, named in (
+            (shapes.OWNER, self.roles.named),
+            (shapes.DEFAULTS, self.roles.named),
+            (shapes.GRANTEE, self.roles.grantee),
+        ):
             if found := one.match(pattern):
-                one = one.replaced(found, 1, ", ".join(map(self.roles.named, one.names(found))))
+                one = one.replaced(found, 1, named(one.name(found)))
         return "" if self._right(one) else one.text
+
+    def _mapping(self, one: Statement, found: re.Match[str]) -> str:
+        """Each role makes its own; another's holds a password that is not the owner's."""
+        roles, role = self.roles, one.name(found)
+        if role not in (roles.owner, roles.former, *roles.kept):
+            self.notes[f"Correspondance (USER MAPPING) de {role} non reprise."] = None
+            return ""
+        own = one.replaced(found, 1, roles.named(role)).text
+        return f"{roles.becoming(role)}\n{own}\n{roles.becoming()}"
+
+    def _policy(self, one: Statement, found: re.Match[str]) -> str:
+        roles, restrictive = self.roles, " AS RESTRICTIVE " in found[0]
+        subjects = {role: roles.subject(role, restrictive=restrictive) for role in one.names(found)}
+        for role in (role for role in subjects if subjects[role] != roles.named(role)):
+            self.notes[f"Les politiques (POLICY) de {role} ne passent pas à {roles.owner}."] = None
+        return one.replaced(found, 1, ", ".join(subjects.values())).text
 
     def _needless(self, one: Statement) -> bool:
         if one.match(f"{shapes.DATABASE}|{shapes.RESTRICT}") or re.match(shapes.TRAIL, one.text):

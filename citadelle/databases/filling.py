@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Generator, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import declared, dump_text, extensions, loader
+from citadelle.databases import declared, dump_text, extensions, loader, unfinished
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.loader import LOADER
@@ -54,6 +54,8 @@ CLOSED = r"""
 SELECT format('REVOKE CREATE ON SCHEMA %I FROM PUBLIC', nspname) FROM pg_namespace
 WHERE has_schema_privilege('public', oid, 'CREATE') \gexec
 """
+# Objects that a note names, when a whole dump may be the superuser's.
+NAMED = 20
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
 
 
@@ -81,6 +83,7 @@ class Filling:
     With ``same_roles``, roles that exist here own what they owned. Otherwise the dump gets no hold
     on any of them, which other databases may trust: what they owned goes to the target's owner.
     ``strangers`` are granted nothing. ``trusted`` is a dump that we take from a server of ours.
+    Under ``command``, the database is noted once it is whole (unfinished.py).
     """
 
     topology: Topology
@@ -90,6 +93,7 @@ class Filling:
     same_roles: bool = False
     trusted: bool = False
     strangers: Collection[str] = ()
+    command: str = ""
     notes: list[str] = field(default_factory=list)
 
     def sql(self, sql: str, database: str = LOADER) -> str:
@@ -135,7 +139,10 @@ class Filling:
             rows = loader.run(self.topology, self.leader, roles, rewriter.sql(items()))
             self._verify(rewriter, rows)
             self._finish(rewriter)
-            yield Outcome(len(rewriter.relations), rows, (*self.notes, *rewriter.notes))
+            outcome = Outcome(len(rewriter.relations), rows, (*self.notes, *rewriter.notes))
+            if self.command:
+                unfinished.note(self.topology, self.leader, self.command, asdict(outcome))
+            yield outcome
         except BaseException as error:
             lines.close()
             with suppress(CitadelleError):  # a primary that is lost: the next load clears
@@ -167,7 +174,14 @@ class Filling:
         if brought := sorted(new - {owner}):
             self.notes.append(f"Rôles créés, sans connexion : {', '.join(brought)}.")
         kept = (found.owners | found.actors) - barred - ignored - {owner}
-        return Roles(owner, *map(frozenset, (kept, merged, ignored, new)))
+        # A clone's strangers are its source's accounts; a file does not say whose it was.
+        former = [role for role in given if not self.strangers or role in self.strangers]
+        return replace(
+            Roles(owner, frozenset(kept), frozenset(merged), frozenset(ignored), frozenset(new)),
+            cluster={role: role if role in there else s.postgres_user for role in merged & ours},
+            former=former[0] if len(former) == 1 and owner not in found.owners else "",
+            same=self.same_roles,
+        )
 
     def _prepared(self, roles: Roles) -> Rewriter:
         """Make the extensions and the foreign servers, while nothing of the dump is there."""
@@ -210,6 +224,12 @@ class Filling:
     def _finish(self, rewriter: Rewriter) -> None:
         roles = rewriter.roles
         self.sql("\n".join(rewriter.later))
+        if given := rewriter.given:
+            shown = given if self.same_roles else given[:NAMED]
+            more = f"… ({len(given)} en tout)" if shown != given else "."
+            self.notes.append(
+                f"Ce qui était à un rôle du cluster est à {roles.owner} : {', '.join(shown)}{more}"
+            )
         if self.same_roles:
             return
         if opened := self.sql(OPEN + CLOSED).splitlines():

@@ -9,16 +9,18 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, extensions, transfer
 from citadelle.databases.dump_survey import Survey
-from citadelle.databases.filling import Filling, Lines, Outcome, Tell
+from citadelle.databases.filling import NOT_LOADED, Filling, Lines, Outcome, Tell
 from citadelle.databases.loader import LOADER, REPLACED
+from citadelle.deploy import render
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import FILE, Database
 from citadelle.model.quoting import identifier, literal, suffixed
 from citadelle.model.topology import Topology
 from citadelle.model.variables import READER
 
-# A few of the things that it holds, but for its extensions and what databases.yml gives it.
-CONTENTS = """
+# A few of the things that it holds, but for its extensions and what databases.yml gives it;
+# then the extensions' tables that have rows which pg_dump would write. TimescaleDB fills its own.
+CONTENTS = r"""
 WITH own (class, object) AS (
   SELECT classid, objid FROM pg_depend
   WHERE refclassid = 'pg_namespace'::regclass AND objid >= 16384
@@ -33,6 +35,9 @@ WITH own (class, object) AS (
  LIMIT 3)
 UNION ALL SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database()
 UNION ALL SELECT 'transaction ' || gid FROM pg_prepared_xacts WHERE database = current_database();
+SELECT format('SELECT %L FROM ONLY %s %s LIMIT 1', 'lignes de ' || relname, c.oid::regclass, wanted)
+FROM pg_extension, unnest(extconfig, extcondition) AS config (relation, wanted), pg_class c
+WHERE c.oid = relation AND relkind = 'r' AND extname <> 'timescaledb' \gexec
 """
 # Where pg_dump --create writes the order of a database; the first that is there decides.
 LOCALES = ("ICU_LOCALE", "BUILTIN_LOCALE", "LOCALE", "LC_COLLATE")
@@ -70,13 +75,15 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
     return {"encoding": one.encoding, "locale": one.locale, "settings": settings}
 
 
-def load(
+def load(  # noqa: PLR0913  # the last one by its name
     topology: Topology,
     leader: str,
     target: Database,
     survey: Survey,
     sql: Lines,
     tell: Tell,
+    *,
+    command: str = "",
 ) -> Outcome:
     """Create a database from a dump; one that is there, and empty, is replaced at the end.
 
@@ -92,17 +99,29 @@ def load(
     if target.name in declared.look(topology, leader).databases:
         # The dump's first, in its order and its schemas.
         there = extensions.installed(topology, leader, target.name)
-        more = survey.extensions | there | survey.extensions
-        work = Filling(topology, leader, target, replace(survey, extensions=more), notes=notes)
+        # databases.yml makes these again, once the database has its name.
+        later = {one.name for one in target.extensions} & NOT_LOADED.keys()
+        there = {name: schema for name, schema in there.items() if name not in later}
+        survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
+        work = Filling(topology, leader, target, survey, command=command, notes=notes)
         empty = transfer.Source.node(topology, leader, target.name)
         with work.filled(empty.ask(transfer.CREATION), sql, tell) as outcome:
+            _trace(work)
             _replace(work, empty)
         return outcome
-    work = Filling(topology, leader, target, survey, notes=notes)
+    work = Filling(topology, leader, target, survey, command=command, notes=notes)
     creation = declared.creation(topology.settings, replace(target, name=LOADER))
     with work.filled(creation, sql, tell) as outcome:
+        _trace(work)
         work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
+
+
+def _trace(work: Filling) -> None:
+    """Trace a declared database's tables now: its accounts enter as soon as it has its name."""
+    if work.target.audited:
+        s, there = work.topology.settings, replace(work.target, name=LOADER)
+        work.sql(render.template("postgresql/base.sql.j2", s=s, d=there, settings=""))
 
 
 def _replace(work: Filling, empty: transfer.Source) -> None:

@@ -114,6 +114,7 @@ def copy(
     tell: Tell,
     *,
     apart_from: Collection[str] | None = None,
+    command: str = "",
 ) -> Outcome:
     """Create ``target.name`` on the primary, undeclared, as the source is; the source serves on.
 
@@ -138,6 +139,7 @@ def copy(
     work = Filling(
         topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
     )
+    work.command = command
     with work.filled(
         source.ask(CREATION), dump_files.counted(source.dump(), tell), tell
     ) as outcome:

@@ -74,6 +74,15 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
             oid = _carry(copy, request.base, steps)
         with steps.step("Sessions coupées, noms échangés"):
             of(cluster, request.base).run(STAGING, swap_.outside(copy.sql, request.base))
+    else:
+        then = repository.shown(
+            datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
+        )
+        said = (
+            f"« {request.base} » est déjà revenue au {then}, par une commande interrompue. "
+            "Celle-ci ne fait que la finir : relancez-la ensuite pour une nouvelle restauration."
+        )
+        console.print(f"[yellow]⚠[/] {plain(said)}", soft_wrap=True)
     with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
         swap = of(cluster, request.base)
         swap.settle(oid)

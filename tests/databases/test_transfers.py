@@ -17,9 +17,10 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, dropping
+from citadelle.databases import declared, dropping, transfer
 from citadelle.databases.transfer import Source
 from citadelle.model import catalog_edit
+from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from tests.operator import invoke, started
 
@@ -199,6 +200,23 @@ def test_a_clone_and_its_source_share_no_account(arena, dumps):
     assert "ailleurs" not in state(arena)[1]
     assert_usable(clone)
     done(arena, "db.drop", "recette", "--yes")
+
+
+def test_a_clone_that_was_killed_with_its_name_is_finished(arena):
+    """Once: the next time, the name is taken."""
+    before = state(arena)
+    done(arena, "db.add", "modele")
+    cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
+    source, target = Source.node(cluster.topology, leader, "modele"), Database("copie", "copie")
+    command = '["clone", "modele"]'
+    transfer.copy(cluster, source, target, lambda _: None, apart_from=["modele"], command=command)
+
+    with entered(done(arena, "db.clone", "modele", "copie")) as db:
+        db.execute("CREATE TABLE public.t ()")
+    assert "déjà déclarée" in refused(arena, "db.clone", "modele", "copie")
+    for name in ("copie", "modele"):
+        assert "Rôles qui partent" in done(arena, "db.drop", name, "--yes")
+    assert state(arena) == before
 
 
 def test_nothing_is_dropped_by_mistake(arena):

@@ -26,7 +26,7 @@ def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restore, "current_cluster", factory.cluster)
     monkeypatch.setattr(aside, "bring", lambda *_: pytest.fail("restored"))
 
-    with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)"):
+    with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)\.\s.*« invoke up »"):
         restore.restore(Context(), "hier", base="dpi")
 
 

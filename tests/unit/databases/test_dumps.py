@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.databases import dump_text, loading
+from citadelle.databases import dropping, dump_text, loading
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
 
 END = "\n-- PostgreSQL database dump complete\n"
 ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
+ROLES = replace(
+    ROLES,
+    merged=ROLES.merged | {"avant", "tiers"},
+    cluster={"postgres": "postgres"},
+    former="avant",
+)
 RESERVED = {
     ("FUNCTION", "pg_catalog", "pg_read_file"): (),
     ("TABLE", "public", "spatial_ref_sys"): ("SELECT", "INSERT"),
@@ -21,8 +29,8 @@ def _read(text, encoding="utf-8"):
     return dump_text.read((text + END).encode(encoding).splitlines(keepends=True))
 
 
-def _rewritten(text):
-    rewriter = Rewriter(ROLES, {("SCHEMA", "public")}, RESERVED)
+def _rewritten(text, roles=ROLES):
+    rewriter = Rewriter(roles, {("SCHEMA", "public")}, RESERVED, trusted=roles.same)
     return b"".join([*rewriter.sql(_read(text))][1:]).decode().strip(), rewriter
 
 
@@ -47,7 +55,12 @@ def test_text_and_rows_stay_as_they_are(text):
     [
         ("ALTER TABLE t OWNER TO postgres;", 'ALTER TABLE t OWNER TO "dpi";'),
         ("GRANT ALL ON TABLE s.t TO monitoring;", ""),
-        ("CREATE POLICY p ON s.t TO postgres, b;", 'CREATE POLICY p ON s.t TO "dpi", "b";'),
+        ("CREATE POLICY p ON s.t TO postgres, b;", 'CREATE POLICY p ON s.t TO "postgres", "b";'),
+        ("CREATE POLICY p ON s.t TO avant, tiers;", 'CREATE POLICY p ON s.t TO "dpi", "tiers";'),
+        (
+            "CREATE POLICY p ON s.t AS RESTRICTIVE TO tiers;",
+            'CREATE POLICY p ON s.t AS RESTRICTIVE TO "dpi";',
+        ),
         ("SET SESSION AUTHORIZATION 'chef';", 'SET ROLE "chef";'),
         ("SET SESSION AUTHORIZATION postgres;", 'SET ROLE "dpi";'),
         ("DROP SCHEMA public;\nCREATE SCHEMA public;\n\\connect x", ""),
@@ -56,6 +69,35 @@ def test_text_and_rows_stay_as_they_are(text):
 def test_roles_are_those_of_this_cluster(text, given):
     """And what is there already is left alone."""
     assert _rewritten(text)[0] == given
+
+
+def test_a_restore_gives_the_application_no_right_of_the_superuser():
+    """And names what changes owner."""
+    defaults = "ALTER DEFAULT PRIVILEGES FOR ROLE postgres GRANT SELECT ON TABLES TO chef;"
+    text = f"GRANT ALL ON TABLE s.t TO postgres;\n{defaults}\nALTER TABLE s.u OWNER TO postgres;"
+    given, rewriter = _rewritten(text, replace(ROLES, same=True))
+
+    assert given == 'GRANT ALL ON TABLE s.t TO "postgres";\nALTER TABLE s.u OWNER TO "dpi";'
+    assert (rewriter.later, rewriter.given) == ([defaults], ["TABLE s.u"])
+
+
+@pytest.mark.parametrize("role", ["postgres", "tiers", "voisin"])
+def test_another_role_s_mapping_is_left_out(role):
+    """With a note, which does not have its password."""
+    text = "CREATE USER MAPPING FOR {} SERVER s OPTIONS (password 'secret');"
+    given, rewriter = _rewritten(text.format(role))
+
+    assert given == ""
+    assert [*rewriter.notes] == [f"Correspondance (USER MAPPING) de {role} non reprise."]
+    assert 'FOR "dpi" SERVER' in _rewritten(text.format("avant"))[0]
+
+
+def test_a_role_that_has_a_group_outlives_its_database():
+    """So does its second account."""
+    roles = {"dpi": [], "dpi_2": ["dpi"], "dpi_lecture": []}
+
+    assert dropping.without_access(roles) == sorted(roles)
+    assert dropping.without_access(roles | {"dpi": ["soignants"]}) == ["dpi_lecture"]
 
 
 def test_a_file_opens_nothing_of_the_superuser():

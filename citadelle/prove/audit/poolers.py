@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 import psycopg
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.cluster import Cluster
@@ -43,6 +44,8 @@ DATABASES = "/etc/citadelle/databases.ini"
 ASKS_RESET = "connect_query='SET citadelle.transaction_pool = on'"
 # No row where the library is too old: pg_settings hides the settings that nothing defines.
 RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
+# The audit itself may keep a small machine too busy for one.
+LOGINS = 6
 TRACES = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
 
 
@@ -170,12 +173,15 @@ def resets(cluster: Cluster, node: str) -> str:
     """Return ``on`` if PostgreSQL resets the connection that this pooler lends the application."""
     point = cluster.topology.endpoint("pooled", node)
     here = {"host": point.host, "port": str(point.port)}
-    try:
-        with psycopg.connect(**(connect.parameters(cluster, "pooled") | here)) as connection:
-            row = connection.execute(RESETS).fetchone()
-    except psycopg.Error as error:
-        return " ".join(str(error).split())
-    return str(row[0]) if row else "absent"
+    for _ in range(LOGINS):
+        try:
+            with psycopg.connect(**(connect.parameters(cluster, "pooled") | here)) as connection:
+                row = connection.execute(RESETS).fetchone()
+        except psycopg.OperationalError as error:
+            reason = " ".join(str(error).split())
+        else:
+            return str(row[0]) if row else "absent"
+    raise CitadelleError(f"{node} : l'application n'entre pas ({reason})")
 
 
 def _forgets(cluster: Cluster) -> Finding:

@@ -108,10 +108,12 @@ def differences(topology: Topology, state: State) -> list[Difference]:
         if (DATABASE, one.name) in gone:
             gone |= {(SLOT, slot.name) for slot in one.slots}
     for key in state.applied.keys() - specs.keys():
-        specs[key] = REMOVED if key[0] == ROLE and key[1] in state.roles else {}
+        # A role that was closed, then dropped by hand, is no change that waits.
+        closed = key[0] == ROLE and (key[1] in state.roles or state.applied[key] == REMOVED)
+        specs[key] = REMOVED if closed else {}
     found = []
     for key, now in specs.items():
-        dropped = bool(now) and key[0] == ROLE and key[1] not in state.roles
+        dropped = now not in ({}, REMOVED) and key[0] == ROLE and key[1] not in state.roles
         before = {} if dropped else state.applied.get(key, {})
         if before != now and key not in gone:
             found.append(Difference(key, before, now))

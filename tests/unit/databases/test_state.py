@@ -1,0 +1,48 @@
+"""What differs between databases.yml and the primary, without one."""
+
+from dataclasses import replace
+
+from citadelle.databases import state
+from citadelle.databases.state import DATABASE, REMOVED, ROLE, SLOT, State
+from tests.unit import factory
+
+WITH = factory.topology(databases="databases: {labo: {slots: {s: {role: cdc}}}}")
+WITHOUT = factory.topology()
+SLOTS = {"s": {"database": "labo", "plugin": "pgoutput", "failover": True, "lost": False}}
+THERE = State(
+    {"app": {"oid": 1}, "labo": {"oid": 2}}, dict.fromkeys(("app", "labo", "cdc"), False), SLOTS
+)
+APPLIED = replace(THERE, applied=state.wanted(WITH, THERE))
+
+
+def pending(topology, found):
+    """Return what would be written, by key."""
+    return {one.key: one.now for one in state.differences(topology, found)}
+
+
+def test_removed_lines_close_roles_and_forget_the_rest():
+    """And once a closed role is dropped by hand, nothing waits."""
+    closed = {(ROLE, "labo"): REMOVED, (ROLE, "cdc"): REMOVED}
+    after = replace(THERE, roles={"app": False}, applied=state.wanted(WITHOUT, THERE) | closed)
+
+    assert pending(WITH, APPLIED) == {}
+    assert pending(WITHOUT, APPLIED) == closed | {(DATABASE, "labo"): {}, (SLOT, "s"): {}}
+    assert pending(WITHOUT, after) == {}
+
+
+def test_what_has_vanished_is_named_and_not_written():
+    """A slot whose creation was interrupted has not vanished."""
+    gone = replace(APPLIED, databases={"app": {"oid": 1}}, slots={})
+    begun = replace(APPLIED, slots={}, applied={**APPLIED.applied, (SLOT, "s"): state.CREATING})
+
+    assert pending(WITH, gone) == {}
+    assert len([*state.lost(WITH.settings, gone)]) == 2
+    assert [*pending(WITH, begun)] == [(SLOT, "s")]
+    assert [*state.lost(WITH.settings, begun)] == []
+
+
+def test_owner_of_a_database_without_a_record_is_known_by_its_rights():
+    """As one of an earlier release's EXTRA_DATABASES: its application would be locked out."""
+    found = replace(THERE, databases={"labo": {"oid": 2, "creators": ["ancien"]}})
+
+    assert "existe avec owner: ancien" in "".join(state.conflicts(WITH.settings, found))

@@ -52,6 +52,15 @@ class Pause:
     expired: list[Database] = field(default_factory=list)
     # Poolers that did not take RESUME: their own timers give it.
     unreached: set[str] = field(default_factory=set)
+    switch: deadman.Switch | None = None
+
+    def renew(self) -> None:
+        """Let it last as long again from now, unless a timer has already ended it."""
+        if self.switch:
+            with suppress(CitadelleError):
+                now = time.monotonic()
+                self.switch.renew()
+                self.deadline = now + self.limit - MARGIN_SECONDS
 
     def resume(self, wanted: Callable[[Database], bool] = lambda _: True) -> None:
         """Let the clients of some databases, or of all that are left, go on."""
@@ -111,7 +120,7 @@ def paused(
             switch = deadman.arm(cluster.topology, databases, seconds)
             if seconds > deadman.TIMER_SECONDS:
                 stack.enter_context(_patient(consoles.values(), seconds))
-        pause = Pause(consoles, 0.0, seconds)
+        pause = Pause(consoles, 0.0, seconds, switch=switch)
         holder = _Holder(cluster, pause, databases, switch)
         try:
             with steps.step("Fin des transactions longues, PAUSE des PgBouncer"):

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -44,6 +45,9 @@ ORDER_SECONDS = 25.0
 # What Patroni, then both load balancers, take while clients wait (docs/delais.md): with less
 # time left the order would only be half of a switchover.
 NEEDED_SECONDS = 3.0
+# Of the pause, each at its half, while a busy machine takes longer: released between two primaries,
+# clients would only get errors. Some 25 s in all.
+RENEWALS = 4
 # The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
 STANDBY_SECONDS = 120.0
 STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
@@ -326,6 +330,11 @@ def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
 def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
     """Wait as long as clients may be held: then they go on, whoever is the primary."""
     advice = "Les clients continuent ; voir « invoke status » : Patroni peut avoir fini depuis."
+    for _ in range(RENEWALS):
+        with suppress(CitadelleError):
+            wait_until(missing, "Bascule", held.left() / 2, poll=haproxy.POLL_SECONDS)
+            return
+        held.renew()
     wait_until(missing, "Bascule", held.left(), advice, poll=haproxy.POLL_SECONDS)
 
 

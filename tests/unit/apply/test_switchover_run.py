@@ -137,6 +137,21 @@ def test_failure_leaves_nobody_paused(cluster: Cluster, stuck: str) -> None:
     assert (cluster.scene.paused, cluster.scene.events[-1]) == (set(), "disarm")
 
 
+def test_slow_promotion_keeps_clients_held(cluster, monkeypatch):
+    """The timers start over, and the switchover ends well."""
+    cluster.stuck, renewals = "promotion", []
+
+    def renew(_switch):
+        renewals.append("switchover" in cluster.scene.events)
+        if sum(renewals) == 2:
+            cluster.primary, cluster.timeline = NEW, cluster.timeline + 1
+
+    monkeypatch.setattr(fake_poolers.Switch, "renew", renew)
+
+    assert run(cluster).timeline == 5
+    assert cluster.scene.paused == set()
+
+
 def test_slow_poolers_leave_no_time(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """What could not end in time is not ordered: nothing has changed, clients go on."""
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", 2 * PATIENCE_SECONDS)

@@ -84,8 +84,9 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
         f"--host={','.join(hosts)}",
         f"--port={port}",
         f"--username={user or owner}",
-        # A bare name with « = » would be taken for parameters.
-        f"--dbname=dbname={quoting.conninfo(pooled.get(path, database))}",
+        # A bare name with « = » would be taken for parameters. Without a terminal, psql would
+        # take its input to be in the database's encoding.
+        f"--dbname=dbname={quoting.conninfo(pooled.get(path, database))} client_encoding=UTF8",
     ]
 
 

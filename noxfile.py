@@ -138,6 +138,12 @@ def databases(session: nox.Session) -> None:
 
 
 @nox.session(default=False, tags=["cluster"])
+def site(session: nox.Session) -> None:
+    """Ce qu'a le site, sur un cluster à part : disques, autorité, annuaire, DNS, TLS 1.2."""
+    _layer(session, "site")
+
+
+@nox.session(default=False, tags=["cluster"])
 def busy(session: nox.Session) -> None:
     """Sous charge mixte, sur un cluster à part : failover, roll, PITR, perte d'un centre."""
     _layer(session, "busy", "-m", "not slow", "--durations=8")

@@ -17,7 +17,7 @@ LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
 # They leave the cluster as it is.
 HARMLESS = (*LAYERS, "clients", "watch", "security")
 # They share it if it was made for the tests; in the complete run, each starts from a new one.
-DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current")
+DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
 # They bring up their own, once the shared one is gone.
 APART = ("attacks", "lifecycle", "compat", "applications", "machines", "airgap_rpms", "airgap")
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)

@@ -84,6 +84,7 @@ def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
 def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> int:
     """Run a dump in the database of the load, and analyze it; return the rows that COPY took."""
     password, ungranted, rows = _admit(topology, leader, roles), [], 0
+    # The container mounts no file, so no authority: SCRAM bound to TLS authenticates the server.
     place = (
         f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
         "sslmode=require channel_binding=require client_encoding=UTF8"

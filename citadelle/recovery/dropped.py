@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine
 from citadelle.recovery.copies import FOLDER, Copy
@@ -26,12 +27,16 @@ FORK = re.compile(r"^(\d+)\t([0-9A-F]+)/([0-9A-F]+)", re.MULTILINE)
 SEGMENT_BITS = 24
 # The commit follows as soon as the files are gone.
 SOUGHT_SEGMENTS = 8
-# $1: a segment, $2: the programs. pg_waldump always ends on an error: the next segment is absent.
+READ = "read to its end"
+# $1: a segment, $2: the programs. pg_waldump may end on an error where the segment does.
 RECORDS = f"""
 cd {FOLDER}; trap 'rm -f "$1"' EXIT
 pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1" "$PWD/$1" >&2
-"$2/pg_waldump" --rmgr=Database "$1" 2>/dev/null || true
+LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{READ}" || true
 """
+END = re.compile(
+    rf"^{READ}$|error: (error in WAL record at|could not find (file|a valid record))", re.MULTILINE
+)
 
 
 def bring_back(copy: Copy, steps: Steps) -> None:
@@ -62,4 +67,9 @@ def _before_removal(copy: Copy, oid: int) -> str | None:
         said = engine.execute(copy.name, "sh", "-euc", RECORDS, "sh", segment, programs)
         if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", said):
             return found[1]
+        if not END.search(said):
+            raise CitadelleError(
+                f"Le rejeu a atteint un DROP DATABASE, et le segment {segment} n'a pas pu être lu "
+                f"({said.strip()[-200:]}). Relancez la restauration, vers un instant antérieur."
+            )
     return None  # a DROP that was interrupted long before

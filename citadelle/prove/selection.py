@@ -25,12 +25,13 @@ STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 # By stage, pytest's -m; None leaves it to the session.
 Markers = Mapping[str, str | None]
 ESSENTIAL = "essential and not slow"
-SHORT: Markers = {
-    **dict.fromkeys((*STATIC, *LAYERS)),
+CORE: Mapping[str, str] = {
+    **dict.fromkeys((*STATIC, *LAYERS), "not slow"),
     **dict.fromkeys(("clients", "watch", "security", "chaos"), ESSENTIAL),
 }
+SHORT: Markers = {name: f"{marker} and not lengthy" for name, marker in CORE.items()}
 LEVELS: Mapping[str, Markers] = {
-    CI: {**SHORT, "busy": None, **dict.fromkeys(("databases", "backup", "airgap"), ESSENTIAL)},
+    CI: {**CORE, "busy": None, **dict.fromkeys(("databases", "backup", "airgap"), ESSENTIAL)},
     # These two sessions are the two halves of one folder.
     COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
 }

@@ -42,6 +42,7 @@ def test_status_json_is_healthy(cluster: Cluster) -> None:
     assert seen["leader"] in PG
 
 
+@pytest.mark.lengthy
 def test_status_json_keys(cluster: Cluster) -> None:
     """The JSON interface is stable: these keys, these nested keys."""
     seen = json.loads(invoke(cluster.home, "status", "--json").stdout)
@@ -63,6 +64,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
     assert set(seen["endpoints"]) == {"rw", "ro", "pooled", "admin", "watch"}
 
 
+@pytest.mark.lengthy
 def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
     """The synchronous standby and nobody else, and how late each node is, at rest."""
     members = json.loads(invoke(cluster.home, "status", "--json").stdout)["members"]
@@ -78,6 +80,7 @@ def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
     wait_until(late, f"Retards de moins de {AT_REST_SECONDS} s", LAGS_SECONDS)
 
 
+@pytest.mark.lengthy
 def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Path) -> None:
     """From CERT_RENEW_DAYS on, here longer than they have left, in another home's .env."""
     for file in (cluster.home.env_file, cluster.home.machines):
@@ -105,6 +108,7 @@ def test_render_shows_no_secret(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("path", ["pooled", "pooled_ro", "rw", "ro", "superuser"])
+@pytest.mark.lengthy
 def test_psql_connects(cluster: Cluster, path: str) -> None:
     """`psql` reaches every path; only the superuser's is the superuser."""
     orders = "\\pset format unaligned\n\\t\nSELECT 'je suis ' || current_user;\n"
@@ -121,6 +125,7 @@ def test_etcdctl_reads_the_leader_key(cluster: Cluster) -> None:
     assert done.stdout.strip() in PG, done.stderr
 
 
+@pytest.mark.lengthy
 def test_patronictl_lists_members(cluster: Cluster) -> None:
     """`patronictl list` shows the three nodes."""
     shown = invoke(cluster.home, "patronictl").stdout

@@ -33,6 +33,7 @@ def test_statement_is_cancelled_under_tls(enter: Connect) -> None:
         assert cancel.outcome(session, cancel.WAYS["tls"]) == cancel.CANCELLED
 
 
+@pytest.mark.lengthy
 def test_another_key_cancels_nothing(enter: Connect) -> None:
     """Numbers of sessions are no secret (pg_stat_activity); their keys are."""
     with enter() as session:

@@ -63,6 +63,7 @@ def mute(topology: Topology) -> Iterator[dict[tuple[str, str, str], tuple[socket
 
 
 @pytest.mark.parametrize("how", UNFINISHED)
+@pytest.mark.lengthy
 def test_client_that_does_not_finish_is_cut(
     mute: dict[tuple[str, str, str], tuple[socket.socket, float]],
     entrance: Endpoint,

@@ -42,6 +42,7 @@ def test_nothing_listens_in_ipv6(container: Containers, name: str) -> None:
     assert kernel.ipv6_sockets(container(name)) == ""
 
 
+@pytest.mark.lengthy
 def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str) -> None:
     """The component that faces applications is not one step from etcd, who decides all.
 
@@ -52,6 +53,7 @@ def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str)
 
 
 @pytest.mark.parametrize("pod", PG)
+@pytest.mark.lengthy
 def test_pod_does_not_reach_the_entrances(topology: Topology, pod: str) -> None:
     """A pod in the wrong hands meets no door of the applications (it does meet etcd's)."""
     s = topology.settings

@@ -69,6 +69,7 @@ def test_clear_text_is_refused(place: tuple[str, int], payload: bytes) -> None:
     assert tls.answer(*place, payload) == b""
 
 
+@pytest.mark.lengthy
 def test_unfinished_handshake_is_cut(topology: Topology) -> None:
     """Peers that prove nothing would fill a gateway's table (all pods wait together)."""
     port = topology.settings.gateway_port

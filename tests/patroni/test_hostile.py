@@ -16,6 +16,8 @@ from tests.laboratory import PG
 from tests.patroni import _hostile
 from tests.probes import etcd
 
+pytestmark = pytest.mark.lengthy
+
 NODE = PG[0]
 EVIL = "/tmp/evil"
 PARAMETERS = [

@@ -25,6 +25,7 @@ FREE_SECONDS = 4.0
 
 
 @pytest.mark.parametrize("handshaken", [False, True])
+@pytest.mark.lengthy
 def test_idle_connection_is_cut(cluster: Cluster, handshaken: bool) -> None:  # a row
     """A silent peer does not hold its place, before its certificate or after."""
     address = (str(cluster.topology.address(NODE, "pg")), cluster.settings.patroni_rest_port)

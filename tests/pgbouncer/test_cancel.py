@@ -24,6 +24,7 @@ def test_statement_is_cancelled(enter: Connect, topology: Topology, service: str
         assert session.execute("SELECT 1 FROM pg_sleep(0.5)").fetchone() == (1,)
 
 
+@pytest.mark.lengthy
 def test_another_key_cancels_nothing(enter: Connect) -> None:
     """PgBouncer gives its clients keys of its own, and forwards nothing for others."""
     with enter() as session:

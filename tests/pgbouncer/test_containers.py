@@ -5,6 +5,8 @@ What all containers are like: tests/security/test_containers.py.
 
 from __future__ import annotations
 
+import pytest
+
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.topology import Topology
 from tests.conftest import Containers
@@ -58,6 +60,7 @@ def test_listens_only_where_intended(
     assert kernel.listeners(container(pooler)) == wanted
 
 
+@pytest.mark.lengthy
 def test_reaches_the_applications_doors_alone(topology: Topology, pooler: str) -> None:
     """Neither etcd nor a pod: the component that faces applications is two steps from data."""
     s = topology.settings

@@ -24,6 +24,8 @@ def _marks(name: str) -> Iterator[pytest.MarkDecorator]:
         yield pytest.mark.slow
     if name in ESSENTIAL:
         yield pytest.mark.essential
+    if name == "bascule-planifiee":
+        yield pytest.mark.lengthy
 
 
 EVERY = [pytest.param(fault, id=fault.name, marks=[*_marks(fault.name)]) for fault in FAULTS]

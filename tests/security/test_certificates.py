@@ -33,6 +33,7 @@ UNAUTHORIZED, FORBIDDEN = 401, 403
 
 
 @pytest.mark.parametrize(("door", "certificate"), CROSSED, ids=named)
+@pytest.mark.lengthy
 def test_certificate_of_another_door_is_refused(
     cluster: Cluster, door: Door, certificate: Certificate
 ) -> None:

@@ -22,6 +22,8 @@ from citadelle.model.cluster import Cluster
 from tests import operator, wheel
 from tests.unit import bundles
 
+pytestmark = pytest.mark.lengthy
+
 # Answers what is asked of an engine before anything starts; AUTHORITY has a cluster there.
 DOCKER = """#!/bin/sh
 echo "$*" >> "$0.log"

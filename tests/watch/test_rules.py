@@ -55,6 +55,7 @@ def test_every_alert_has_a_scene(rules: str) -> None:
     assert known == {name for scene in SCENES for name in scene.alerts}
 
 
+@pytest.mark.lengthy
 def test_alerts(cluster: Cluster, rules: str, tmp_path: Path) -> None:
     """All at once: each scene is a cluster of its own."""
     (tmp_path / "alertes.yml").write_text(rules, encoding="utf-8")

@@ -14,6 +14,8 @@ from citadelle.deploy import bundled
 from tests.unit import bundles
 from tests.unit.bundles import Bundle
 
+pytestmark = pytest.mark.lengthy
+
 
 @pytest.fixture
 def target(tmp_path: Path) -> Path:

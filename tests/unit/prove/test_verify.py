@@ -49,7 +49,7 @@ class Nox:
         """Play one session."""
         name = argv[argv.index("--session") + 1]
         self.ran.append(name)
-        self.essential += [name] if "essential and not slow" in argv else []
+        self.essential += [name] if argv[-1].startswith("essential and") else []
         if name in self.suites:
             path = next(word for word in argv if word.startswith("--junitxml="))
             Path(path.partition("=")[2]).write_text(self.suites[name], encoding="utf-8")

@@ -95,6 +95,7 @@ def logical(
 
 
 GONE = "_x150"
+WRITABLE = series("haproxy_backend_active_servers", instance="haproxy1", proxy="rw")
 SCENES = (
     Scene("tout va bien", {}),
     # Two seconds without a primary, half a minute until the old one follows.
@@ -118,6 +119,26 @@ SCENES = (
     ),
     Scene("réplica redémarré", {up("patroni", "pg3", "remote"): "1x50 0x8 1x92"}),
     Scene("personne ne mène", {patroni("primary", "pg1"): GONE}, ("AucunPrimaire",)),
+    Scene(
+        "machine saturée : le primaire sert, et ne répond pas à temps",
+        {
+            patroni("primary", "pg1"): "1x50 stale _x4 1x94",
+            up("patroni", "pg1", "dc1"): "1x50 0x4 1x94",
+        },
+    ),
+    Scene(
+        "machine saturée : HAProxy non plus",
+        {
+            patroni("primary", "pg1"): "1x50 stale _x4 1x94",
+            up("patroni", "pg1", "dc1"): "1x50 0x4 1x94",
+            WRITABLE: "1x50 stale _x4 1x94",
+        },
+    ),
+    Scene(
+        "primaire mort, et pas remplacé",
+        {patroni("primary", "pg1"): GONE, up("patroni", "pg1", "dc1"): "0", WRITABLE: "0"},
+        ("AucunPrimaire", "NoeudMuet", "EntreeSansServeur"),
+    ),
     Scene("deux mènent", {patroni("primary", "pg2"): "1"}, ("DeuxPrimaires",)),
     Scene(
         "primaire bloqué vingt secondes, puis remplacé",

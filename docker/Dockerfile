@@ -34,8 +34,8 @@ RUN apt-get update && apt-get dist-upgrade -y && rm -rf /var/lib/apt/lists/*
 # Holds and guards a pod's network namespace; no component runs in it.
 FROM base AS pod
 RUN apt-get update && apt-get install -y iproute2 nftables python3 && rm -rf /var/lib/apt/lists/*
-COPY pod/hold pod/guard pod/relay /usr/local/sbin/
-COPY pod/cancels.py /usr/local/lib/citadelle/
+COPY pod/hold pod/guard pod/relay pod/resolve /usr/local/sbin/
+COPY pod/cancels.py pod/resolver.py /usr/local/lib/citadelle/
 ENTRYPOINT ["/usr/local/sbin/guard"]
 
 # What `invoke wan` puts beside a machine: rules of its network, and the line that delays packets

@@ -33,7 +33,7 @@ from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations, declared
 from citadelle.deploy import compose, delivery, images, reloadable, validate
-from citadelle.machines import preflight
+from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
 from citadelle.observe.status import Status
@@ -71,6 +71,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
         preflight.refuse_strays(cluster)
     if not found.online:
         preflight.check(cluster)
+        dns.check(cluster)
     if found.actions and not (found.online and found.observed.record):
         applied.refuse_older(cluster)
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):

@@ -27,7 +27,7 @@ from citadelle.clients import connect, dcs, engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
-from citadelle.machines import preflight
+from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
@@ -187,6 +187,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
         preflight.check(cluster)
         applied.refuse_older(cluster)
     have_images(cluster, steps)
+    dns.check(cluster)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
         # Another operator's machine, or an earlier version of this project.
         volumes.refuse_other_major(cluster)

@@ -17,7 +17,7 @@ from citadelle.model.roles import Container, Role
 # What may differ between two `build/compose.env` while old and new nodes work together.
 ROLLING = (
     *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
-    *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT"),
+    *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
 )
 CLUSTER = "cluster"
 OUTAGE = "coupure du service, pour tous les clients"

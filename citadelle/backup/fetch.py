@@ -11,6 +11,8 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs
 from citadelle.clients.confined import labels, owned
 from citadelle.deploy import delivery, images
+from citadelle.machines import dns
+from citadelle.model import names
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 
@@ -87,8 +89,11 @@ def _start(source: Source, container: str, kind: str, *arguments: str, request: 
     mirror = next(c for c in cluster.topology.containers if c.role is ROLES[kind])
     delivery.deliver(cluster, images.name(cluster.topology, "pod"), [mirror])
     options = [f"--volume={cluster.name}_conf-{mirror.name}:/etc/citadelle:ro"]
-    if kind == "s3":
-        options.append(f"--add-host={s.backup_s3_name}:{s.backup_s3_address}")
+    server = s.backup_copies[kind][0]
+    image = cluster.topology.there(images.name(cluster.topology, "pod"), source.node)
+    found = dns.addresses(s, image, server) if names.is_name(server) else [server]
+    for host in names.hosts(cluster.topology, mirror):
+        options += [f"--add-host={host}:{address}" for address in found]
     writer = source.writer(*options, *labels(cluster, copy="", request=request), network="bridge")
     writer.detach(container, *PROGRAM, *arguments)
 

@@ -60,7 +60,8 @@ def flows(_c: Context, form: str = "") -> None:
         elif form == "csv":
             sys.stdout.write(matrix.sheet(found))
         elif form in FIREWALLS:
-            for _, rows in groupby(found, key=lambda entrance: entrance.machine):
+            ruled = (entrance for entrance in found if entrance.ruled)
+            for _, rows in groupby(ruled, key=lambda entrance: entrance.machine):
                 sys.stdout.write(FIREWALLS[form]([*rows]))
         else:
             raise CitadelleError(f"« {form} » : attendu csv, {', '.join(FIREWALLS)}.")

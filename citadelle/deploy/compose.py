@@ -21,14 +21,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, reloadable, render
-from citadelle.model import credentials, endpoints, tuning
+from citadelle.model import credentials, endpoints, names, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
 from citadelle.model.networks import NETWORKS
 from citadelle.model.places import kind_of, reserved
 from citadelle.model.roles import UID
-from citadelle.model.settings import FIELDS, FROZEN, MAJOR
+from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings
 from citadelle.model.topology import LOAD_BALANCERS, Topology
 
 TEMPLATE = "compose.yaml.j2"
@@ -39,6 +39,8 @@ FILE = "compose.yaml"
 INTERNAL_SECRETS = "INTERNAL_SECRETS"
 SECRET_DIGESTS = (INTERNAL_SECRETS, *credentials.KEPT)
 AUTHORITY = "AUTHORITY_"
+# The DNS names that were applied.
+NAMES = "DNS_NAMES"
 # On each container: the digest of its definition.
 LABEL = "fr.citadelle.definition"
 # Raised when machines of this version do not work beside older ones: `roll` then leaves it to `up`.
@@ -76,6 +78,8 @@ def file(
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
         outside=partial(outside, topology),
+        told={c.name: names.environment(topology, c) for c in topology.containers},
+        hosts={c.name: names.hosts(topology, c) for c in topology.containers},
         ports={node: _published(topology, node) for node in topology.nodes},
     )
 
@@ -139,12 +143,19 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
     ``authorities`` are their digests by plane. No secret is told, only that one has changed.
     """
     settings = topology.settings
+    named = {asked(settings, one) for found in names.resolving(topology).values() for one in found}
     return {
+        **({NAMES: ",".join(sorted(named))} if named else {}),
         **{remembered_authority(plane): digest for plane, digest in authorities.items()},
         **{name: str(getattr(settings, name.lower())) for name in (*FROZEN, MAJOR)},
         **{name: credentials.digest(settings, name) for name in credentials.KEPT},
         INTERNAL_SECRETS: credentials.internal_digest(settings.secrets()),
     }
+
+
+def asked(settings: Settings, server: names.Named) -> str:
+    """Return how a DNS name is remembered: with the servers that knew it."""
+    return "@".join((server.name, *settings.dns_servers))
 
 
 def remembered_authority(plane: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import nat, pools, tuning
+from citadelle.model import names, nat, pools, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -50,6 +50,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "haproxy": topology.haproxy,
         "direct": topology.direct_connections,
         "direct_per_address": topology.direct_per_address,
+        "mark": names.MARK if names.of(topology, container) else None,
     }
     if container.role is not Role.TOOLS:
         values["dc"] = topology.datacenter(container.node)
@@ -171,11 +172,11 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _import(topology: Topology, _container: Container) -> dict[str, object]:
-    s = topology.settings
-    former = {s.import_port: (s.import_address, s.import_port)} if s.import_address else {}
+    rows = names.relayed(topology.settings).items()
+    servers = {relay: server for relay, server in rows if not names.is_name(server[0])}
     # Those that may join later too: its node would restart for each.
     pods = [topology.address(node, "pg") for node in reserved("pg")]
-    return {"pods": pods, "servers": former | s.catalog.foreign}
+    return {"pods": pods, "servers": servers}
 
 
 def _guard(topology: Topology, container: Container) -> dict[str, object]:

@@ -31,7 +31,7 @@ from citadelle.model.catalog import (
     Slot,
     refusal,
 )
-from citadelle.model.network_variables import is_address
+from citadelle.model.network_variables import is_loopback, name_or_address
 
 Value = TypeVar("Value")
 Readers = Mapping[str, Callable[[Node], Any]]
@@ -160,9 +160,9 @@ def _network(value: str) -> str:
 
 
 def _address(value: str) -> str:
-    if not is_address(value) or value.startswith("127."):
+    if is_loopback(server := name_or_address(value)):
         raise ValueError(f"« {value} » n'est pas l'IPv4 d'un autre serveur")
-    return value
+    return server
 
 
 def _day(value: str) -> str:

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from citadelle.model import names
 from citadelle.model.endpoints import PUBLISHED, inner
-from citadelle.model.flows import FLOWS, Flow
+from citadelle.model.flows import DNS_PORT, FLOWS, LOOKUPS, Flow
 from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 
@@ -23,6 +24,7 @@ HOUSE = {
     "BACKUP_S3_PORT": "copie S3 des sauvegardes",
     "IMPORT_PORT": "ancien serveur",
 }
+DNS = "DNS"
 
 
 @dataclass(frozen=True)
@@ -34,6 +36,11 @@ class Entrance:
     target: str
     sources: tuple[Machine, ...]
     encryption: str
+
+    @property
+    def ruled(self) -> bool:
+        """Tell whether a firewall's rule can be written: a name moves, the DNS serves others."""
+        return self.target != DNS and not names.is_name(self.machine.address)
 
 
 def entrances(topology: Topology) -> list[Entrance]:
@@ -66,6 +73,15 @@ def _all(topology: Topology) -> Iterator[Entrance]:
     for address, port in topology.settings.catalog.foreign.values():
         server = Machine("collecteur", address=address)
         yield Entrance(server, port, "serveur de postgres_fdw", nodes, "TLS de bout en bout")
+    yield from _lookups(topology)
+
+
+def _lookups(topology: Topology) -> Iterator[Entrance]:
+    asking = [container.node for container in names.resolving(topology)]
+    for flow in LOOKUPS:
+        sources = tuple(topology.machine(n) for n in topology.of(flow.source) if n in asking)
+        for address in topology.settings.dns_servers or ("",) if sources else ():
+            yield Entrance(Machine("dns", address=address), DNS_PORT, DNS, sources, flow.encryption)
 
 
 def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 
+from citadelle.model.network_variables import is_address
 from citadelle.model.networks import ATTACHED
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
@@ -151,6 +152,13 @@ FLOWS = (
         for network in ("pg", "out")
     ),
 )
+# Only for servers given by name (model/names.py). Apart from FLOWS, which is all TCP, encrypted,
+# and on ports of .env.
+DNS_PORT = 53
+LOOKUPS = tuple(
+    Flow(kind, "dns", "out", str(DNS_PORT), "aucun (UDP et TCP)", "aucune")
+    for kind in ("pg", "watch", "backup")
+)
 
 
 def published(kind: str) -> tuple[str, ...]:
@@ -159,10 +167,10 @@ def published(kind: str) -> tuple[str, ...]:
 
 
 def outside(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
-    """Return the port and the address of each of the house's own servers that nodes call."""
+    """Return the port and the address of each outside server that nodes call by its address."""
     flows = (flow for flow in FLOWS if (flow.source, flow.target) == (kind, "collector"))
     found = ((flow.number(topology), flow.collector(topology)) for flow in flows)
-    return [(port, IPv4Address(address)) for port, address in found if address]
+    return [(port, IPv4Address(address)) for port, address in found if is_address(address)]
 
 
 @dataclass(frozen=True)

@@ -157,7 +157,7 @@ def _admin(topology: Topology) -> list[Certificate]:
 
 def _syslog(topology: Topology) -> list[Certificate]:
     """Return those of the log: a collector's, for a house that has none, and of who sends to it."""
-    name = topology.settings.syslog_name
+    name = topology.settings.certified("syslog")
     return [
         _server_("syslog", "collector", (name,), (), TOOLS, "collector"),
         *(_client("syslog", node, node, f"{node}-log", "syslog-client") for node in topology.pg),

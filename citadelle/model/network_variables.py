@@ -13,6 +13,8 @@ from citadelle.model.variables import Secret, kind, listed
 LABEL = r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 HOST_NAME = re.compile(rf"({LABEL}\.)*(?!\d+\Z){LABEL}")
 HOST_NAME_LENGTH = 253
+# resolv.conf(5) takes no more.
+RESOLVERS = 3
 # Without the forms that no administrator uses (RFC 5321, 4.1.2: quoted strings, literal addresses).
 MAILBOX = re.compile(r"[A-Za-z0-9._%+-]+@[A-Za-z0-9.-]+")
 URL_PATH = re.compile(r"/([A-Za-z0-9._~!$&*+,;=@/?-]|%[0-9A-Fa-f]{2})*")
@@ -54,6 +56,39 @@ def host_name(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass 
         return value
 
     return kind("host", parse)
+
+
+def server() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for an outside server, possibly none."""
+    return kind("address", lambda value: value and name_or_address(value))
+
+
+def name_or_address(value: str) -> str:
+    """Return an IPv4 address, or a DNS name in its usual form; ValueError for anything else."""
+    name = value.lower().removesuffix(".")
+    if not is_address(value) and not is_host_name(name):
+        raise ValueError(f"« {value} » n'est ni un nom DNS ni une adresse IPv4")
+    return name
+
+
+def is_loopback(server: str) -> bool:
+    """Tell a name or an address by which a container would call itself."""
+    return server == "localhost" or (is_address(server) and server.startswith("127."))
+
+
+def resolvers() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the comma-separated addresses of DNS servers, possibly none."""
+
+    def parse(value: str) -> tuple[str, ...]:
+        items = tuple(dict.fromkeys(listed(value)))
+        for item in items:
+            if not is_address(item) or is_loopback(item):
+                raise ValueError(f"« {item} » n'est pas l'adresse IPv4 d'un autre serveur")
+        if len(items) > RESOLVERS:
+            raise ValueError(f"{RESOLVERS} serveurs au plus")
+        return items
+
+    return kind("names", parse)
 
 
 def address(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass field

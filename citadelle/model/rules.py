@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from citadelle.model import tuning
+from citadelle.model.network_variables import is_loopback
 from citadelle.model.quoting import ENTRIES
 from citadelle.model.settings import KINDS, Settings
 from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
@@ -151,13 +152,14 @@ def _alerts_know_where_to_go(s: Settings) -> Iterator[str]:
     }
     for way, (address, needed) in ways.items():
         for name in needed if address else ():
-            if not getattr(s, f"{way}_{name}".lower()):
+            named = name == "NAME" and s.certified(way.lower())
+            if not (named or getattr(s, f"{way}_{name}".lower())):
                 yield f"{way}_ADDRESS est défini, {way}_{name} est vide"
 
 
 def _outside_servers_are_outside(s: Settings) -> Iterator[str]:
     for name in OUTSIDE:
-        if (address := getattr(s, name.lower())).startswith("127."):
+        if is_loopback(address := getattr(s, name.lower())):
             yield f"{name} = {address} : pour le conteneur qui appelle, c'est lui-même"
 
 
@@ -173,8 +175,9 @@ def _mail_is_complete(s: Settings) -> Iterator[str]:
     if s.alert_mail_user and s.alert_mail_password is None:
         yield "ALERT_MAIL_USER est défini, ALERT_MAIL_PASSWORD est vide"
     one, other = s.alert_mail_address, s.alert_webhook_address
-    if one and other and one != other and s.alert_mail_name == s.alert_webhook_name:
-        yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {s.alert_mail_name} : un nom, deux adresses"
+    name = s.certified("alert_mail")
+    if one and other and one != other and name == s.certified("alert_webhook"):
+        yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {name} : un nom, deux adresses"
 
 
 RULES = (

@@ -28,6 +28,8 @@ POOLER_EXTRA = LOOKUPS + 3
 SPARE = 10
 # By the end of their package's name.
 PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
+# SYSLOG_NAME in .env.example: a DNS name in SYSLOG_ADDRESS goes before it.
+COLLECTOR = "collecteur"
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,7 @@ class Settings:
     bind_address: str = net.address()
     subnet: IPv4Network = net.subnet()
     server_extra_names: tuple[str, ...] = net.names()
+    dns_servers: tuple[str, ...] = net.resolvers()
 
     remote_replication: str = v.choice("asynchrone", "secours", "synchrone")
     synchronous_strict: str = v.choice("non", "oui")
@@ -131,19 +134,19 @@ class Settings:
     trace_writes: tuple[str, ...] = v.tables()
     log_days: int = v.integer(1, 3660, DAYS)
     log_max_mb: int = v.integer(200, 1048576, MB)
-    syslog_address: str = net.address(optional=True)
+    syslog_address: str = net.server()
     syslog_port: int = v.port("collecteur")
-    syslog_name: str = net.host_name()
+    syslog_name: str = net.host_name(optional=True)
     syslog_ca: str = v.text()
 
-    alert_mail_address: str = net.address(optional=True)
+    alert_mail_address: str = net.server()
     alert_mail_port: int = v.port("alertes", low=1)
     alert_mail_name: str = net.host_name(optional=True)
     alert_mail_user: str = v.text()
     alert_mail_password: Secret | None = v.password()
     alert_mail_from: tuple[str, ...] = net.mailboxes()
     alert_mail_to: tuple[str, ...] = net.mailboxes()
-    alert_webhook_address: str = net.address(optional=True)
+    alert_webhook_address: str = net.server()
     alert_webhook_port: int = v.port("alertes", low=1)
     alert_webhook_name: str = net.host_name(optional=True)
     alert_webhook_path: Secret = net.url_path()
@@ -159,9 +162,9 @@ class Settings:
     backup_archive_seconds: int = v.integer(10, 3600, SECONDS)
     backup_min_free_mb: int = v.integer(0, 999999999, MB)
     backup_queue_mb: int = v.integer(64, 1048576, MB)
-    backup_copy_address: str = net.address(optional=True)
+    backup_copy_address: str = net.server()
     backup_copy_port: int = v.port("copie", low=1)
-    backup_s3_address: str = net.address(optional=True)
+    backup_s3_address: str = net.server()
     backup_s3_port: int = v.port("s3", low=1)
     backup_s3_name: str = net.host_name(optional=True)
     backup_s3_ca: str = v.text()
@@ -171,7 +174,7 @@ class Settings:
     backup_s3_secret: Secret | None = v.password()
     time_zone: str = v.time_zone()
 
-    import_address: str = net.address(optional=True)
+    import_address: str = net.server()
     import_port: int = v.port("ancien serveur", low=1)
 
     # No variable: what databases.yml says.
@@ -241,14 +244,13 @@ class Settings:
         """
         return self.pg_max_connections * 3 // 2
 
-    @property
-    def alert_hosts(self) -> dict[str, str]:
-        """Who receives alerts: the address of each name."""
-        rows = (
-            (self.alert_mail_name, self.alert_mail_address),
-            (self.alert_webhook_name, self.alert_webhook_address),
-        )
-        return {name: address for name, address in rows if address}
+    def certified(self, way: str) -> str:
+        """Return the name that a server's certificate must bear: its _NAME, else its DNS name."""
+        address, name = (str(getattr(self, f"{way}_{end}")) for end in ("address", "name"))
+        default = COLLECTOR if way == "syslog" else ""
+        if name not in ("", default):
+            return name
+        return address if net.is_host_name(address) else default
 
     @property
     def backup_copies(self) -> dict[str, tuple[str, int]]:

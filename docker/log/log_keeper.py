@@ -1,6 +1,6 @@
 """Keeps the log of the PostgreSQL beside it: shown, bounded, sent to the house's own collector.
 
-Reads /etc/citadelle/log.ini. Alone in its container, whose packet filter knows one address.
+Reads /etc/citadelle/log.ini. Alone in its container, whose packet filter knows one server.
 """
 
 from __future__ import annotations

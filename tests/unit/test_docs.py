@@ -13,7 +13,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.model.credentials import CREDENTIALS, PASSWORD_DOORS
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.env import defaults
-from citadelle.model.flows import FLOWS
+from citadelle.model.flows import FLOWS, LOOKUPS
 from citadelle.model.settings import FROZEN
 from citadelle.prove.audit import limits, rights
 from citadelle.prove.audit.controls import CONTROLS
@@ -216,6 +216,7 @@ def test_flows() -> None:
         (f.source, f.target, f.network, f"`{f.port}` ({ports[f.port]})", f.encryption, f.proof)
         for f in FLOWS
     ]
+    expected += [(f.source, f.target, f.network, f.port, f.encryption, f.proof) for f in LOOKUPS]
 
     assert table(ROOT / "docs" / "flux.md", "Matrice des flux") == expected
 

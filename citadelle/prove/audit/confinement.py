@@ -18,6 +18,7 @@ SOCKETS = ("docker.sock", "containerd.sock", "podman.sock", "crio.sock")
 LOOSENED = ("unconfined", "label=disable", "label:disable")
 # Paths and locale: what images and docker/compose.yaml.j2 define, none of it secret.
 VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST", "PGCONNECT_TIMEOUT"}
+VARIABLES |= {"OUTSIDE_NAMES"}
 LABELS = ("fr.citadelle.", "com.docker.compose.")
 
 

@@ -152,7 +152,7 @@ CONTROLS = (
         "Capacités : exactement celles de la table, dans le noyau aussi",
         (f"{CIS}5.3",),
         _ruled(
-            "CapAdd, CapPrm, CapEff, CapBnd conformes ; CapInh et CapAmb vides",
+            "CapAdd, CapPrm, CapEff, CapBnd conformes ; CapInh et CapAmb vides, hors résolveur",
             ".HostConfig.CapAdd",
             confinement.added_capabilities,
             kernels=(inside.capabilities,),

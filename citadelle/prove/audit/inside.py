@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from citadelle.model.names import RESOLVER_UID
 from citadelle.prove.audit.rights import CAPABILITIES, Expected
 
 # One reading of everything. A process may end between its listing and its reading: it is then
@@ -82,10 +83,12 @@ def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
     for process in found.processes:
         uid = int(process["Uid"].split()[0])
         allowed = [_mask(names) for owner, names in expected.rights.processes if owner == uid]
-        for kind in ("CapPrm", "CapEff"):
+        # The resolver hands its capability on to nft.
+        empty = () if uid == RESOLVER_UID else ("CapInh", "CapAmb")
+        for kind in (k for k in ("CapPrm", "CapEff", "CapInh", "CapAmb") if k not in empty):
             if (mask := int(process[kind], 16)) not in allowed:
                 yield f"processus {process['Name']} (uid {uid}) : {kind} = {mask:#x}"
-        rest = {"CapBnd": _mask(expected.rights.bounding), "CapInh": 0, "CapAmb": 0}
+        rest = {"CapBnd": _mask(expected.rights.bounding), **dict.fromkeys(empty, 0)}
         for kind, wanted in rest.items():
             if (mask := int(process[kind], 16)) != wanted:
                 yield f"processus {process['Name']} : {kind} = {mask:#x} au lieu de {wanted:#x}"

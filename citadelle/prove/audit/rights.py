@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from citadelle.deploy import delivery, images
+from citadelle.model import names as dns_names
 from citadelle.model.flows import FLOWS
 from citadelle.model.places import kind_of
 from citadelle.model.roles import OUTWARD, UID, Container, Role
@@ -143,7 +144,7 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
         rows.append(
             Expected(
                 name,
-                RIGHTS[kind],
+                _rights(topology, container),
                 images.name(topology, RIGHTS[kind].stage),
                 pod,
                 frozenset() if pod else _networks(topology, kind, node),
@@ -152,6 +153,15 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
             )
         )
     return tuple(rows)
+
+
+def _rights(topology: Topology, container: Container) -> Rights:
+    """Add the resolver, if there is one: it changes the filter, what reads the DNS for it not."""
+    rights = RIGHTS[container.role]
+    if not dns_names.of(topology, container):
+        return rights
+    resolver = {(dns_names.RESOLVER_UID, held) for held in (frozenset({"NET_ADMIN"}), NONE)}
+    return replace(rights, processes=rights.processes | resolver)
 
 
 def _networks(topology: Topology, kind: str, node: str) -> frozenset[str]:

@@ -16,7 +16,7 @@ from citadelle.model.inventory import PLANES
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
 from citadelle.pki.store import certificates
-from citadelle.prove.audit import probes
+from citadelle.prove.audit import probes, resolvers
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.probes import Entrance, Shown
 from citadelle.prove.audit.reads import everywhere, inside, inside_command, judged, once
@@ -232,4 +232,5 @@ CONTROLS = (
     Control("TL-06", "Rien ne répond en clair", (), _clear),
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
     Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _bounded),
+    Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers.followed),
 )

@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from functools import cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from citadelle.model import names
+from citadelle.model.flows import DNS_PORT, LOOKUPS
 from citadelle.model.topology import Topology
 from citadelle.prove.wire.needles import Needles, signatures
 from citadelle.prove.wire.packets import FRAGMENT, UNREADABLE, Other
 
 Address = IPv4Address | IPv6Address
-DNS_PORT = 53
 # What a network needs besides TCP; anything else may only go to groups (mDNS and the like, from
 # the host), never from one machine to another.
 NEEDED = ("ARP", "DNS", "ICMP", "ICMPv6", "IGMP")
@@ -38,6 +39,8 @@ class Neighbourhood:
         self._network = network
         self._subnet = topology.subnets[network]
         self._needles = needles
+        self._resolves = network == LOOKUPS[0].network and bool(names.resolving(topology))
+        self._resolvers = topology.settings.dns_servers
         self._packets: Counter[tuple[str, str]] = Counter()
         self._sizes: Counter[tuple[str, str]] = Counter()
 
@@ -59,13 +62,21 @@ class Neighbourhood:
         if protocol in (UNREADABLE, FRAGMENT):
             yield f"paquet {protocol} : contenu non vérifié"
         elif packet.source:
-            yield from self._addresses(packet, protocol)
+            if not (protocol == "DNS" and self._is_lookup(packet)):
+                yield from self._addresses(packet, protocol)
         elif protocol not in NEEDED and not packet.group:
             yield "protocole inattendu"
         if labels := self._needles.labels(packet.payload):
             yield f"canari lisible ({', '.join(sorted(labels))})"
         if proxy := signatures(packet.payload):
             yield f"en-tête {', '.join(sorted(proxy))} sur le réseau"
+
+    def _is_lookup(self, packet: Other) -> bool:
+        """Tell a question to the site's DNS, or its answer, where the flow table has them."""
+        ends = (packet.source, packet.target)
+        asker, server = map(_address, ends if packet.target_port == DNS_PORT else ends[::-1])
+        known = not self._resolvers or str(server) in self._resolvers
+        return self._resolves and known and asker in self._subnet
 
     def _addresses(self, packet: Other, protocol: str) -> Iterator[str]:
         source, target = _address(packet.source), _address(packet.target)

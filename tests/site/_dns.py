@@ -1,0 +1,74 @@
+"""A site's DNS and its servers: on this machine's addresses in two networks made for them."""
+
+import json
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from ipaddress import ip_network
+from pathlib import Path
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+
+SCRIPT = Path(__file__).with_name("_dns_servers.py")
+SECONDS = 180
+# Prints the address of the server that answers, or else the error.
+CALL = """
+import socket, ssl, sys
+try:
+    raw = socket.create_connection((sys.argv[1], int(sys.argv[2])), 3)
+    link = ssl._create_unverified_context().wrap_socket(raw)
+    link.sendall(b"?")
+    print(link.recv(99).decode())
+except OSError as error:
+    print(type(error).__name__)
+"""
+
+
+@dataclass(frozen=True)
+class Servers:
+    """Their container; the DNS is at ``old``, the others at both addresses."""
+
+    container: str
+    old: str
+    new: str
+
+    def publish(self, zone):
+        """Have the DNS answer these addresses by name; with None, nothing at all."""
+        script = "rm /tmp/zone" if zone is None else "cat > /tmp/new && mv /tmp/new /tmp/zone"
+        engine.execute(self.container, "sh", "-c", script, stdin=json.dumps(zone).encode())
+
+    def said(self):
+        """Return all that they have printed."""
+        return engine.logs(self.container)
+
+
+def until(condition, what):
+    """Wait until it is true."""
+    wait_until(lambda: None if condition() else "pas encore", what, SECONDS)
+
+
+def call(container, host, port):
+    """Return who answers a container at a host and port."""
+    return engine.execute(container, "/usr/bin/python3", "-c", CALL, host, str(port)).strip()
+
+
+@contextmanager
+def running(name, image, pki, ports):
+    """Start them; their certificate is ``collector.crt`` of this folder, read at each call."""
+    with ExitStack() as stack:
+        addresses = []
+        for network in (f"{name}-old", f"{name}-new"):
+            engine.docker("network", "create", network)
+            stack.callback(engine.docker, "network", "rm", network)
+            (found,) = engine.inspect("network", network)
+            addresses.append(str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1]))
+        options = [f"--volume={pki}:/pki:ro", "--tmpfs=/tmp"]
+        rights = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
+        arguments = (SCRIPT.read_text(), ",".join(addresses), ",".join(map(str, ports)))
+        confined = Confined(image, network="host", user=0, rights=rights, options=options)
+        confined.detach(name, "/usr/bin/python3", "-uc", *arguments)
+        stack.callback(engine.docker, "rm", "--force", name)
+        servers = Servers(name, *addresses)
+        until(lambda: "PRET" in servers.said(), "Serveur DNS")
+        yield servers

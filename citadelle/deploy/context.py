@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import names, nat, pools, tuning
+from citadelle.model import client_tls, names, nat, pools, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -84,6 +84,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "priority": topology.priority(container.node),
         "repository": topology.backup,
         "audited": audited(topology),
+        "ciphers": client_tls.CIPHERS,
         "chosen": tuning.local(topology.settings),
         "accesses": topology.settings.catalog.accesses(),
     }
@@ -168,6 +169,8 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "upstream": LOAD_BALANCERS,
         "accesses": topology.settings.catalog.accesses(),
         "entries": pools.entries(topology.settings),
+        "protocols": client_tls.pooler_protocols(topology.settings),
+        "ciphers": client_tls.CIPHERS,
     }
 
 

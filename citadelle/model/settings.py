@@ -124,6 +124,7 @@ class Settings:
 
     pooling: str = v.choice("souple", "strict")
     cancel_requests: str = v.choice("souple", "strict")
+    client_tls_min: str = v.choice("1.3", "1.2")
     pg_hba_extra: tuple[str, ...] = v.hba_lines()
     haproxy_clients_per_address: int = v.integer(0, 4000)
     pgbouncer_clients_per_address: int = v.integer(2, 50000)

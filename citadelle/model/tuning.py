@@ -24,6 +24,7 @@ VARIABLES = {
     "shared_buffers": "PG_SHARED_BUFFERS_MB",
     "temp_file_limit": "PG_TEMP_FILES_MB",
     "archive_timeout": "BACKUP_ARCHIVE_SECONDS",
+    "ssl_min_protocol_version": "CLIENT_TLS_MIN",
     "port": "PG_PORT",
     "cluster_name": "CLUSTER_NAME",
     "synchron(ous|ized)_standby_(names|slots)": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",

@@ -5,10 +5,11 @@
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 
-/* commit.c, probe.c, reset.c */
+/* commit.c, probe.c, reset.c, tls.c */
 extern void protect_commits(void);
 extern void silence_probes(void);
 extern void reset_pooled_sessions(void);
+extern void keep_internal_tls(void);
 
 /* settings.c */
 extern void announce_settings(void);

@@ -35,7 +35,7 @@ PARAMETERS = [
     "ident_file",
     "ssl",
     "ssl_ca_file",
-    "ssl_min_protocol_version",
+    "ssl_ciphers",
     "password_encryption",
     "unix_socket_directories",
     "allow_alter_system",

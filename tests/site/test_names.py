@@ -94,13 +94,13 @@ def test_servers_are_reached_by_name(named, servers):
     assert f"{NAME}:{PORTS['SYSLOG_PORT']} → {servers.old}" in found["TL-09"].seen
 
 
-def test_postgresql_has_no_dns(named, servers):
-    """Its pod's questions do not reach the site's DNS."""
-    ask = "getent ahostsv4 fuite.hopital.test. || true"
-    engine.execute(named.topology.container("pg1"), "sh", "-c", ask)
+def test_postgresql_gains_no_way_out(named):
+    """Its pod is given no DNS server, and the relay carries neither the DNS nor another port."""
+    pod, relay = named.topology.container("pg1-net"), str(named.topology.address("import", "pg"))
+    (found,) = engine.inspect("container", pod)
 
-    assert NAME in servers.said()
-    assert "fuite" not in servers.said()
+    assert not found["HostConfig"]["Dns"]
+    assert {_dns.call(pod, relay, port) for port in (53, PORTS["SYSLOG_PORT"])} == {"TimeoutError"}
 
 
 def test_new_address_is_followed(named, servers):

@@ -62,6 +62,7 @@ VALUES = {
     "PGBOUNCER_CLIENT_ADDRESS": "oui",
     "POOLING": "souple",
     "CANCEL_REQUESTS": "souple",
+    "CLIENT_TLS_MIN": "1.3",
     "PG_MAJOR": "17",
     "PG_EXTENSIONS": "",
     "PG_HBA_EXTRA": "",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 
+from citadelle.model import client_tls
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
 from citadelle.observe import major
@@ -27,7 +28,7 @@ KEYS = "/etc/citadelle/tls"
 # PostgreSQL's own default (RFC 7677 recommends no fewer).
 SCRAM_ITERATIONS = 4096
 
-TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3"}
+TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3", "ssl_ciphers": client_tls.CIPHERS}
 FILES = {
     "ssl_cert_file": f"{KEYS}/pg-server.crt",
     "ssl_key_file": f"{KEYS}/pg-server.key",
@@ -96,6 +97,11 @@ def _set(wanted: Mapping[str, str]) -> Check:
         return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, wanted))
 
     return check
+
+
+def _tls(cluster: Cluster) -> Finding:
+    minimum = f"TLSv{cluster.settings.client_tls_min}"
+    return _set(TLS | {"ssl_min_protocol_version": minimum})(cluster)
 
 
 def _commands(cluster: Cluster) -> Finding:
@@ -233,7 +239,7 @@ def _data_directory(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("PG-10", "TLS actif, 1.3 au moins", (CIS + "6.8", CIS + "6.9"), _set(TLS)),
+    Control("PG-10", "TLS actif, à la version de .env", (CIS + "6.8", CIS + "6.9"), _tls),
     Control("PG-11", "Clés, pg_hba et pg_ident hors des données", (), _set(FILES)),
     Control(
         "PG-12", "Clés illisibles aux autres comptes", ("Manuel PostgreSQL 17, 18.9",), _key_files

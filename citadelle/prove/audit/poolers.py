@@ -10,6 +10,7 @@ import psycopg
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
+from citadelle.model import client_tls
 from citadelle.model.cluster import Cluster
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.control import Control, Finding
@@ -76,6 +77,13 @@ def _set(expected: Mapping[str, str]) -> Check:
         return judged(faults, _shown(expected), _command(cluster))
 
     return check
+
+
+def _clients(cluster: Cluster) -> Finding:
+    s = cluster.settings
+    suites = {"client_tls_ciphers": client_tls.CIPHERS} if client_tls.is_lowered(s) else {}
+    protocols = {"client_tls_protocols": client_tls.pooler_protocols(s)}
+    return _set(CLIENTS | protocols | suites)(cluster)
 
 
 def _differences(cluster: Cluster, node: str, expected: Mapping[str, str]) -> Iterator[str]:
@@ -209,7 +217,7 @@ def _version(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("PB-01", "Clients en TLS 1.3 seulement", (), _set(CLIENTS)),
+    Control("PB-01", "Clients en TLS, à la version de .env", (), _clients),
     Control("PB-02", "PostgreSQL vérifié de bout en bout", (), _set(SERVERS)),
     Control("PB-03", "Preuves et comptes exacts", (), _proofs),
     Control("PB-04", "Le superutilisateur n'entre pas", (), _superuser),

@@ -10,6 +10,7 @@ from typing import cast
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from citadelle.model import client_tls
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Demand, Door, Protocol
 from citadelle.model.inventory import PLANES
@@ -47,13 +48,13 @@ def _negotiated(cluster: Cluster, entrance: Entrance) -> tuple[str, str, bytes]:
         return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
 
 
-def _old(cluster: Cluster, entrance: Entrance) -> ssl.SSLContext:
-    """Return a context that offers all that is older than 1.3, and nothing newer."""
+def _old(cluster: Cluster, entrance: Entrance, suites: str = "ALL") -> ssl.SSLContext:
+    """Return a context that offers what is older than 1.3, and nothing newer."""
     tls = probes.context(cluster, entrance.door, probes.own(cluster.topology, entrance.door))
     tls.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     tls.maximum_version = ssl.TLSVersion.TLSv1_2
     # OpenSSL's level 1 would not offer 1.0 and 1.1.
-    tls.set_ciphers("ALL:@SECLEVEL=0")
+    tls.set_ciphers(f"{suites}:@SECLEVEL=0")
     return tls
 
 
@@ -86,16 +87,50 @@ def _refusal(door: Door) -> str:
 
 
 def _no_downgrade(cluster: Cluster) -> Finding:
-    found = {
-        entrance: probes.refusal(entrance, _old(cluster, entrance)) for entrance in _all(cluster)
-    }
+    strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.door))
+    found = {entrance: probes.refusal(entrance, _old(cluster, entrance)) for entrance in strict}
     faults = [
         f"{entrance} : {reason or 'accepté'}"
         for entrance, reason in found.items()
         if not re.search(_refusal(entrance.door), reason)
     ]
     good = f"{len(found)} portes : TLS 1.2 et antérieurs refusés par une alerte TLS"
+    if client_tls.is_lowered(cluster.settings):
+        good += " ; celles des applications : voir TL-10"
     return judged(faults, good, _command(cluster, "-tls1_2"))
+
+
+def _old_clients(cluster: Cluster) -> Finding:
+    """Offer the strong suites of TLS 1.2, then all the others, where .env lets it in."""
+    if not client_tls.is_lowered(cluster.settings):
+        return judged([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
+    found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.door)]
+    # TLS 1.0 and 1.1 have no other suites than these.
+    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.SUITES)))
+
+    def faults() -> Iterator[str]:
+        for entrance in found:
+            if why := _handshake(entrance, _old(cluster, entrance, client_tls.CIPHERS)):
+                yield f"{entrance} : TLS 1.2 refusé ({why})"
+            why = _handshake(entrance, _old(cluster, entrance, weak))
+            if "HANDSHAKE_FAILURE" not in why:
+                yield f"{entrance} : suite faible : {why or 'acceptée'}"
+
+    good = (
+        f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} portes des applications acceptent "
+        f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.SUITES)}"
+    )
+    option = f"-tls1_2 -cipher '{weak}:@SECLEVEL=0'"
+    return judged(faults(), good, probes.tls_command(cluster, found[0], option, None))
+
+
+def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
+    """Return the alert that ends a handshake; before TLS 1.3, none comes after it."""
+    try:
+        with probes.session(entrance, tls):
+            return ""
+    except ssl.SSLError as error:
+        return error.reason or "TLS"
 
 
 def _without_certificate(cluster: Cluster) -> Finding:
@@ -233,4 +268,5 @@ CONTROLS = (
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
     Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _bounded),
     Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers.followed),
+    Control("TL-10", "TLS 1.2 : par choix seulement, et suites fortes", (), _old_clients),
 )

@@ -8,11 +8,13 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
+from citadelle.model import client_tls
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Place
 from citadelle.prove.audit import probes, reads, tls
@@ -236,3 +238,28 @@ def test_door_without_a_bound_is_seen(
 
     assert said.ok is not bool(pods)
     assert re.findall(r"^(\w+)-net : port 8008 ", said.seen, re.MULTILINE) == pods
+
+
+@pytest.mark.parametrize(
+    ("suites", "fault"),
+    [
+        (client_tls.CIPHERS, ""),
+        (f"{client_tls.CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
+        ("ECDHE-RSA-AES128-GCM-SHA256", "TLS 1.2 refusé"),
+    ],
+)
+def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
+    """An applications' door may speak it, with strong suites alone; TL-02 leaves it to TL-10."""
+    context = _context(ready.home, mutual=False)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers(suites)
+    cluster = factory.cluster(ready.home, CLIENT_TLS_MIN="1.2")
+    with _listening(_speaking(context)) as port:
+        entrance = Entrance(replace(CLIENTS, service="rw"), Place("etcd1", "127.0.0.1", port))
+        monkeypatch.setattr(probes, "entrances", lambda _: (entrance,))
+        found = {c.identifier: c.check for c in tls.CONTROLS}
+        older, chosen = found["TL-02"](cluster), found["TL-10"](cluster)
+
+    assert older.ok
+    assert chosen.ok == (not fault)
+    assert fault in chosen.seen

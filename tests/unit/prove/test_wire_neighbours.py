@@ -119,3 +119,23 @@ def test_canary_is_found() -> None:
 def test_proxy_header_is_found() -> None:
     """PROXY over UDP is as forged as over TCP."""
     assert "PROXY v2" in problem(pcaps.udp(A, B, 53, PROXY_V2))
+
+
+@pytest.mark.parametrize(
+    ("collector", "network", "server", "allowed"),
+    [
+        ("journaux.test", "out", OUTSIDE, True),
+        ("journaux.test", "out", "192.0.2.2", False),
+        ("journaux.test", "pg", OUTSIDE, False),
+        ("192.0.2.5", "out", OUTSIDE, False),
+    ],
+)
+def test_dns_leaves_for_names_only(collector, network, server, allowed):
+    """By the network that leads out, to the servers of .env, and back."""
+    topology = factory.topology(SYSLOG_ADDRESS=collector, DNS_SERVERS=OUTSIDE)
+    asker = str(topology.subnets[network][2])
+    around = Neighbourhood(topology, network, Needles({"le secret": b"valeur-secrete"}))
+    for frame in (pcaps.udp(asker, server, 53), pcaps.udp(server, asker, 40000, source_port=53)):
+        around.feed(packets.decode(0.0, frame))
+
+    assert {not row.problem for row in around.rows()} == {allowed}

@@ -250,7 +250,7 @@ postgresql:
     unix_socket_directories: /run/postgresql,@citadelle
     unix_socket_permissions: "0700"
 
-    # TLS obligatoire (pg_hba n'a que des lignes hostssl), 1.3 seulement.
+    # TLS obligatoire (pg_hba n'a que des lignes hostssl) ; sa version est dans postgresql.base.conf.
     ssl: "on"
     ssl_cert_file: /etc/citadelle/tls/pg-server.crt
     ssl_key_file: /etc/citadelle/tls/pg-server.key
@@ -258,7 +258,8 @@ postgresql:
     ssl_ca_file: /etc/citadelle/tls/ca-pg-client.crt
     ssl_crl_file: ""
     ssl_crl_dir: ""
-    ssl_min_protocol_version: TLSv1.3
+    # Si TLS 1.2 est permis : ECDHE et chiffrement authentifié. Aucune de ces suites n'existe avant 1.2.
+    ssl_ciphers: ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-AES256-GCM-SHA384:ECDHE-RSA-CHACHA20-POLY1305
     ssl_passphrase_command: ""
     # Mots de passe hachés en SCRAM ; md5 et le mot de passe en clair sont exclus.
     password_encryption: scram-sha-256
@@ -371,5 +372,5 @@ tags:
   sync_priority: 2
   # Un réplica se copie du primaire : Patroni choisirait aussi bien un réplica bloqué ou abîmé.
   clonefrom: false
-  # Sert les lectures du port 20017.
+  # Sert les lectures du port 20018.
   noloadbalance: false

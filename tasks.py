@@ -13,6 +13,7 @@ from citadelle.commands import (
     dr,
     logs,
     machines,
+    people,
     proofs,
     repairs,
     restore,
@@ -68,7 +69,7 @@ GROUPS = {
     ),
     "db": (
         *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
-        databases.db_slot,
+        *(databases.db_slot, people.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
     ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),

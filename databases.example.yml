@@ -58,3 +58,7 @@ roles:
     expires: 2027-06-30
     # Laisse entrer dans template1, où des logiciels lisent la liste des bases.
     list_databases: non
+    # Son mot de passe est celui de l'annuaire (LDAP_ADDRESS, docs/personnes.md) ; sur un groupe, vaut pour ses membres.
+    ldap: non
+    # Surveille, arrête des sessions et entretient toutes les bases, sans lire leurs tables ; de même sur un groupe.
+    dba: non

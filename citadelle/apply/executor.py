@@ -11,6 +11,7 @@ from functools import partial
 from citadelle import pki
 from citadelle.apply import (
     applied,
+    directory,
     etcd_leader,
     join,
     lifecycle,
@@ -76,6 +77,8 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, found)
+    if directory.changes(found):
+        directory.check(cluster, found)
     behind = any(rollout.new_image(found.desired, found.observed, node) for node in cluster.pg)
     if scope.node in cluster.pgbouncer and behind:
         # It counts on them to reset its sessions (docker/pgbouncer/image.ini).
@@ -121,6 +124,7 @@ def run(
     if not found.of(Kind.ADD):
         journal.refuse(cluster.home, "Changer le cluster")
     changed: dict[str, None] = {}
+    new_directory = directory.changes(found)
     for _ in range(ROUNDS):
         if not found.actions:
             break
@@ -141,6 +145,9 @@ def run(
             "plan » dit quoi, « invoke logs » pourquoi."
         )
     _in_force(found, changed)
+    if new_directory and not scope.node:
+        with roll.steps.step("Annuaire joint depuis chaque PostgreSQL"):
+            directory.confirm(cluster, found)
     return _finish(roll, found)
 
 

@@ -12,7 +12,16 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import extensions, slots, state
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
-from citadelle.model.catalog import Database, Extension, Pairs, Profile, Slot, refusal
+from citadelle.model.catalog import (
+    DBA,
+    DBA_POWERS,
+    Database,
+    Extension,
+    Pairs,
+    Profile,
+    Slot,
+    refusal,
+)
 from citadelle.model.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -79,7 +88,7 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
         raise CitadelleError("\n".join(problems))
     run = partial(run_sql, topology, leader)
     databases = [one for one in s.catalog.databases if (DATABASE, one.name) in differences]
-    holders = [one.holder(p) for one in s.catalog.databases for p in state.profiles(s, one)]
+    holders = dict.fromkeys(name for one in s.catalog.databases for name in state.holders(s, one))
     roles = [*(role.name for role in s.catalog.roles), *holders]
     run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
     for one in databases:
@@ -102,7 +111,7 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
 def again(topology: Topology, leader: str, one: Database) -> None:
     """Set up one database that has been replaced, whatever else differs or is in conflict."""
     s, found = topology.settings, look(topology, leader)
-    holders = {one.holder(profile) for profile in state.profiles(s, one)} - found.roles.keys()
+    holders = {*state.holders(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
     _database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
 
@@ -146,6 +155,8 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
     sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
     for profile in state.profiles(s, one):
         sql += rights(one.owner, one.holder(profile), writes=profile is Profile.WRITE)
+    if DBA in state.holders(s, one):
+        sql += render.template("postgresql/dba.sql.j2", d=one)
     oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
     if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
         if not _possible(topology, leader, wanted):
@@ -201,7 +212,10 @@ def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]
     for one in differences:
         if one.key[0] == ROLE and one.now:
             now, before = defaultdict(str, one.now), defaultdict(str, one.before)
-            yield render.template("postgresql/role.sql.j2", role=one.key[1], now=now, before=before)
+            values = {"role": one.key[1], "now": now, "before": before}
+            yield render.template("postgresql/role.sql.j2", **values)
+            if {"ldap", "dba"} & {*one.now, *one.before}:
+                yield render.template("postgresql/personne.sql.j2", **values, powers=DBA_POWERS)
             yield _recorded(one.key, one.now if record else one.now | {"sql": ""})
         elif not one.now:
             yield forgetting(one.key)

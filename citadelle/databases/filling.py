@@ -14,7 +14,7 @@ from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.loader import LOADER
 from citadelle.deploy import render
-from citadelle.model.catalog import FILE, Database, Extension
+from citadelle.model.catalog import DBA, FILE, Database, Extension
 from citadelle.model.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -164,11 +164,11 @@ class Filling:
         barred = ours if self.same_roles else ours | (named & there.keys())
         merged = barred & found.owners | ours & {"postgres", s.postgres_user, "pg_database_owner"}
         ignored = (
-            {"citadelle_audit", *self.strangers} | (set() if self.trusted else ours)
+            {"citadelle_audit", DBA, *self.strangers} | (set() if self.trusted else ours)
         ) - merged
         if given := sorted(merged & found.owners - ours):
             self.notes.append(f"Ce qui était à {', '.join(given)} est à {owner}.")
-        if lost := sorted(ignored & ours - {"citadelle_audit"}):
+        if lost := sorted(ignored & ours - {"citadelle_audit", DBA}):
             self.notes.append(f"Les rôles du cluster ne reçoivent rien : {', '.join(lost)}.")
         new = {*(named - ours - ignored), owner} - there.keys()
         if brought := sorted(new - {owner}):

@@ -12,7 +12,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.base.workspace import ROOT
-from citadelle.model.catalog import Database, Profile, Role, refusal
+from citadelle.model.catalog import DBA, Database, Profile, Role, refusal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -143,6 +143,12 @@ def profiles(s: Settings, database: Database) -> list[Profile]:
     return [profile for profile in (Profile.READ, Profile.WRITE) if profile in given]
 
 
+def holders(s: Settings, database: Database) -> list[str]:
+    """Return the roles that carry rights in a database for their members, but its owner."""
+    dba = [DBA] if any(role.dba for role in s.catalog.roles) else []
+    return [*(database.holder(profile) for profile in profiles(s, database)), *dba]
+
+
 def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
     """Return a database's; another of the same name, as after a restore, has another ``oid``."""
     s = topology.settings
@@ -155,6 +161,7 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
         "extensions": [(extension.name, extension.schema) for extension in one.extensions],
         "settings": one.settings,
         "profiles": profiles(s, one),
+        "dba": any(role.dba for role in s.catalog.roles),
         "trace": one.audited,
         "publications": [slot.name for slot in one.slots if slot.all_tables],
         "servers": [(v.name, f"{v.address}:{v.port}", v.database) for v in one.servers],
@@ -165,17 +172,20 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
 
 def _role(s: Settings, role: Role, state: State) -> Spec:
     known = {one.name: one for one in s.catalog.databases}
-    holders = {known[name].holder(profile) for name, profile in role.databases}
+    carried = {known[name].holder(profile) for name, profile in role.databases}
+    carried |= {DBA} if role.dba else set()
     owned = (known[n] for n, p in s.catalog.profiles(role).items() if p is Profile.OWNER)
     owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
     return {
         "group": role.group,
-        "member_of": sorted({*holders, *role.groups} - {role.name}),
+        "member_of": sorted({*carried, *role.groups} - {role.name}),
         "acts_as": [(d.name, d.owner) for d in owned if d.owner != role.name and not role.group],
         "connection_limit": str(role.connection_limit) if role.connection_limit >= 0 else "",
         "expires": _end(role.expires, s.time_zone) if role.expires else "",
         "replication": any(slot.role == role.name for slot in s.catalog.slots),
         "list_databases": role.list_databases,
+        "ldap": not role.group and s.catalog.is_ldap(role),
+        "dba": not role.group and s.catalog.is_dba(role),
         "sql": _version(),
     }
 

@@ -21,7 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, reloadable, render
-from citadelle.model import credentials, endpoints, tuning
+from citadelle.model import credentials, directory, endpoints, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
@@ -45,7 +45,7 @@ LABEL = "fr.citadelle.definition"
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
 # Ports that compose has no use for: as published, and those of the house's own servers.
-ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur")
+ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur", "port/annuaire")
 
 
 def file(
@@ -75,6 +75,7 @@ def file(
         kind_of=kind_of,
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
+        relay_names=directory.relay_names(topology.settings),
         outside=partial(outside, topology),
         ports={node: _published(topology, node) for node in topology.nodes},
     )

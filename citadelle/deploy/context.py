@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import nat, pools, tuning
+from citadelle.model import directory, nat, pools, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -84,6 +84,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "repository": topology.backup,
         "audited": audited(topology),
         "chosen": tuning.local(topology.settings),
+        "ldap": directory,
         "accesses": topology.settings.catalog.accesses(),
     }
 
@@ -116,6 +117,8 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
         "nat": nat.links(topology, container.node),
         "machine": topology.gateway_address(doors[0].network),
         "share": OPERATOR_SHARE,
+        "ldap_waiting": directory.waiting(topology) if kind == "pg" else 0,
+        "relay": topology.address("import", "pg"),
         "only_from": topology.only_from if kind == "watch" else None,
     }
 
@@ -175,7 +178,7 @@ def _import(topology: Topology, _container: Container) -> dict[str, object]:
     former = {s.import_port: (s.import_address, s.import_port)} if s.import_address else {}
     # Those that may join later too: its node would restart for each.
     pods = [topology.address(node, "pg") for node in reserved("pg")]
-    return {"pods": pods, "servers": former | s.catalog.foreign}
+    return {"pods": pods, "servers": former | s.catalog.foreign | directory.relayed(s)}
 
 
 def _guard(topology: Topology, container: Container) -> dict[str, object]:

@@ -19,6 +19,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.confined import WRITE_ANY, Confined, labels, owned
 from citadelle.deploy import reloadable, render
+from citadelle.model import directory as ldap
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import TRUSTED, certificates
 from citadelle.model.located import Located, Machine
@@ -82,6 +83,7 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
         found["certificats.yml"] = rules.encode()
     if container.role is Role.MIRROR:
         found |= _way_to_the_mirror(cluster.home)
+    found |= directory_files(cluster) if container.role is Role.PG else {}
     # Under this name for mail and webhooks too: by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):
@@ -107,6 +109,19 @@ def _way_to_the_mirror(home: Home) -> dict[str, bytes]:
         raise CitadelleError(
             f"BACKUP_COPY_ADDRESS est défini, {where} est absent : docs/sauvegardes.md en donne un."
         )
+    return found
+
+
+def directory_files(cluster: Cluster) -> dict[str, bytes]:
+    """Return what PostgreSQL reads to call the directory, if there is one."""
+    if not (s := cluster.settings).ldap_address:
+        return {}
+    found = {
+        ldap.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
+        ldap.AUTHORITY: _outside_authority(cluster.home, "LDAP_CA", s.ldap_ca),
+    }
+    if s.ldap_bind_password:
+        found[ldap.SECRET] = s.ldap_bind_password.reveal().encode()
     return found
 
 

@@ -8,6 +8,7 @@ from enum import Enum, auto
 
 import yaml
 
+from citadelle.model import directory
 from citadelle.model.roles import Role
 
 PARAMETERS, FILTER, EXPIRY_RULES = "postgresql.base.conf", "nftables.conf", "certificats.yml"
@@ -27,6 +28,7 @@ FILES = {
     Role.PG: {
         "pg_hba.conf": Effect.RELOAD,
         PARAMETERS: Effect.RELOAD,
+        **dict.fromkeys(directory.FILES, Effect.NEXT_USE),
         "restore.conf": Effect.NEXT_USE,
         # Only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,

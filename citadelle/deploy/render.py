@@ -15,7 +15,7 @@ from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
-from citadelle.model import passwords, quoting
+from citadelle.model import directory, passwords, quoting
 from citadelle.model.roles import Container, Role
 from citadelle.model.topology import Topology
 
@@ -133,6 +133,11 @@ def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapp
     if container.role is Role.WATCH:
         values["page_hash"] = page_hash(topology, ca_fingerprint)
     return {path: template(name, **values) for path, name in TEMPLATES[container.role].items()}
+
+
+def ldap_configuration(topology: Topology) -> str:
+    """Return libldap's settings."""
+    return template("postgresql/ldap.conf.j2", s=topology.settings, ldap=directory)
 
 
 def dynamic_configuration(topology: Topology) -> str:

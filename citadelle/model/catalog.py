@@ -13,6 +13,13 @@ from citadelle.model.variables import READER, SECOND
 FILE = "databases.yml"
 # Where a role with `list_databases` reads pg_database; new databases come from template0.
 LISTING = "template1"
+# The role that has the rights of `dba`; PostgreSQL's own that it is in; where it reads statistics.
+DBA = "citadelle_dba"
+DBA_POWERS = (
+    *("pg_monitor", "pg_signal_backend", "pg_maintain", "pg_checkpoint"),
+    "pg_use_reserved_connections",
+)
+STATISTICS = "postgres"
 
 Pairs = tuple[tuple[str, str], ...]
 
@@ -101,6 +108,8 @@ class Role:
     connection_limit: int = -1
     expires: str = ""
     list_databases: bool = False
+    ldap: bool = False
+    dba: bool = False
     line: int = field(default=0, compare=False, repr=False)
 
 
@@ -174,6 +183,24 @@ class Catalog:
                 found[name] = _most(profile, found.get(name, profile))
         return found
 
+    def is_ldap(self, role: Role) -> bool:
+        """Tell whether the directory checks a role's password, as it or one of its groups says."""
+        return any(one.ldap for one in (role, *self.groups_of(role)))
+
+    def is_dba(self, role: Role) -> bool:
+        """Tell whether a role administers the cluster, by itself or by its groups."""
+        return any(one.dba for one in (role, *self.groups_of(role)))
+
+    @property
+    def ldap_accounts(self) -> list[str]:
+        """Those whose password the directory checks."""
+        return [role.name for role in self.roles if not role.group and self.is_ldap(role)]
+
+    @property
+    def dba_accounts(self) -> list[str]:
+        """Those that administer the cluster."""
+        return [role.name for role in self.roles if not role.group and self.is_dba(role)]
+
     def networks(self, role: Role) -> tuple[str, ...]:
         """Return from where a role enters: its own networks, else those of its groups."""
         inherited = (network for group in self.groups_of(role) for network in group.networks)
@@ -186,21 +213,22 @@ class Catalog:
             return own
         return (*own, suffixed(role.name, SECOND), suffixed(role.name, READER))
 
-    def accesses(self) -> list[Access]:
-        """Return who enters where, in the order of the databases."""
+    def accesses(self, *, ldap: bool = False) -> list[Access]:
+        """Return who enters where by SCRAM, or by the directory, in the order of the databases."""
         found: dict[str, dict[tuple[str, ...], list[str]]] = {}
         for role in self.roles:
-            if accounts := self.accounts(role):
+            if (accounts := self.accounts(role)) and self.is_ldap(role) == ldap:
                 for name in self._entered(role):
                     found.setdefault(name, {}).setdefault(self.networks(role), []).extend(accounts)
         return [
             Access(name, tuple(accounts), networks)
-            for name in (*(one.name for one in self.databases), LISTING)
+            for name in (*(one.name for one in self.databases), LISTING, STATISTICS)
             for networks, accounts in found.get(name, {}).items()
         ]
 
     def _entered(self, role: Role) -> Iterator[str]:
-        yield from self.profiles(role)
+        everywhere = (*(one.name for one in self.databases), STATISTICS)
+        yield from everywhere if self.is_dba(role) else self.profiles(role)
         if any(one.list_databases for one in (role, *self.groups_of(role))):
             yield LISTING
 

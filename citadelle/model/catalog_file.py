@@ -306,6 +306,8 @@ class _Reader:
                 "connection_limit": _one(partial(_number, 0, 5000)),
                 "expires": _one(_day),
                 "list_databases": _one(_yes),
+                "ldap": _one(_yes),
+                "dba": _one(_yes),
             },
         )
         found.setdefault("group", _scalar(str, key).startswith("+"))

@@ -95,7 +95,7 @@ CREDENTIALS = (
 # Passwords of servers outside the cluster, and the one role that uses each.
 LENT = dict.fromkeys(
     ("ALERT_MAIL_PASSWORD", "ALERT_WEBHOOK_PATH", "ALERT_WEBHOOK_TOKEN"), Role.ALERTS
-) | {"BACKUP_S3_SECRET": Role.S3}
+) | {"BACKUP_S3_SECRET": Role.S3, "LDAP_BIND_PASSWORD": Role.PG}
 
 
 def held_by(role: Role) -> frozenset[str]:

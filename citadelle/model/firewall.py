@@ -22,6 +22,7 @@ HOUSE = {
     "BACKUP_COPY_PORT": "copie des sauvegardes",
     "BACKUP_S3_PORT": "copie S3 des sauvegardes",
     "IMPORT_PORT": "ancien serveur",
+    "LDAP_PORT": "annuaire",
 }
 
 

@@ -150,6 +150,10 @@ FLOWS = (
         Flow("pg", "collector", network, "IMPORT_PORT", "TLS de bout en bout", "SCRAM lié au TLS")
         for network in ("pg", "out")
     ),
+    *(
+        Flow("pg", "collector", net, "LDAP_PORT", "TLS ou STARTTLS", "certificat + mot de passe")
+        for net in ("pg", "out")
+    ),
 )
 
 

@@ -21,6 +21,7 @@ SESSION_MB, BESIDE_MB = 6, 512
 # Servers of the house, which containers call.
 OUTSIDE = (
     *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
+    "LDAP_ADDRESS",
     *("BACKUP_COPY_ADDRESS", "BACKUP_S3_ADDRESS", "IMPORT_ADDRESS"),
 )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.model import quoting, tuning
+from citadelle.model import directory, quoting, tuning
 from citadelle.model.catalog import Database, Profile, Role, refusal
 from citadelle.model.settings import KINDS, Settings
 from citadelle.model.topology import PG_RESERVED, Topology
@@ -33,6 +33,7 @@ def refused(topology: Topology) -> Iterator[str]:
             refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
         )
     yield from _derived(s)
+    yield from directory.refused(s)
     yield from _connections(topology)
 
 

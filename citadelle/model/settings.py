@@ -127,6 +127,16 @@ class Settings:
     connections_per_second: int = v.integer(5, 10000)
     haproxy_idle_minutes: int = v.integer(1, 34560, MINUTES)  # 24 days: HAProxy counts no further
 
+    ldap_address: str = net.address(optional=True)
+    ldap_port: int = v.port("annuaire", low=1)
+    ldap_name: str = net.host_name(optional=True)
+    ldap_ca: str = v.text()
+    ldap_user_dn: str = v.text()
+    ldap_base_dn: str = v.text()
+    ldap_filter: str = v.text()
+    ldap_bind_dn: str = v.text()
+    ldap_bind_password: Secret | None = v.password()
+
     trace_reads: tuple[str, ...] = v.tables()
     trace_writes: tuple[str, ...] = v.tables()
     log_days: int = v.integer(1, 3660, DAYS)

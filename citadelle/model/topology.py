@@ -84,6 +84,7 @@ class Topology:
         # One a machine, on the same address each time: wherever the primary is, it is beside it.
         beside = {self.machine(name): name for name in reversed(self.pg)}
         outward = self.settings.import_address or self.settings.catalog.foreign
+        outward = outward or self.settings.ldap_address
         leading = sorted(beside.values()) if outward else ()
         return (
             *(Container(f"{name}-net", Role.HOLDER, name) for name in pods),

@@ -14,4 +14,5 @@ _PG_init(void)
 	protect_commits();
 	silence_probes();
 	reset_pooled_sessions();
+	hide_directory_password();
 }

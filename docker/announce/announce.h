@@ -10,6 +10,9 @@ extern void protect_commits(void);
 extern void silence_probes(void);
 extern void reset_pooled_sessions(void);
 
+/* directory.c */
+extern void hide_directory_password(void);
+
 /* settings.c */
 extern void announce_settings(void);
 extern void watch_settings(void);

@@ -24,6 +24,13 @@ QUESTIONS = frozenset({"-V", "--version", "-?", "--help", "--describe-config"})
 # What only initdb says: there are no files yet that anybody could have written to, and its
 # thousands of statements would be logged.
 INITDB = frozenset({"--boot", "--check", "-O"})
+# For the directory, if there ever is one: libldap's settings, read at each login; and a domain that
+# is tried after its name, under which the engine knows the relay (citadelle/model/directory.py).
+DIRECTORY = {
+    "LDAPCONF": "/etc/citadelle/ldap.conf",
+    "LOCALDOMAIN": "relay.invalid",
+    "RES_OPTIONS": "ndots:15",
+}
 
 
 def pinned(arguments: list[str], parameters: dict[str, object]) -> list[str]:
@@ -45,6 +52,7 @@ def main(arguments: list[str]) -> None:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         postgresql = yaml.load(CONFIGURATION.read_bytes(), loader)["postgresql"]  # noqa: S506  # safe
         arguments = pinned(arguments, postgresql["parameters"])
+        os.environ.update(DIRECTORY)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
     os.execv(PROGRAM, [sys.argv[0], *arguments])  # noqa: S606  # the same process: Patroni knows its number

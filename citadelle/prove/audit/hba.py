@@ -114,14 +114,16 @@ def _encrypted(cluster: Cluster) -> Finding:
 
 
 def _proofs(cluster: Cluster) -> Finding:
+    chosen = bool(cluster.settings.catalog.ldap_accounts)
+
     def faults(node: str) -> Iterator[str]:
         for rule in rules(cluster, node):
-            if rule.method not in PROOFS.get(rule.kind, ("reject",)):
+            ldap = chosen and (rule.kind, rule.method) == ("hostssl", "ldap")
+            if not ldap and rule.method not in PROOFS.get(rule.kind, ("reject",)):
                 yield f"{rule} : preuve trop faible"
 
-    return _check(
-        cluster, "SCRAM, certificat, peer (socket) ou refus", everywhere(cluster.pg, faults)
-    )
+    good = f"SCRAM, certificat, {'annuaire (PG-07), ' if chosen else ''}peer (socket) ou refus"
+    return _check(cluster, good, everywhere(cluster.pg, faults))
 
 
 def _databases(topology: Topology) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from citadelle.model.catalog import DBA
 from citadelle.model.cluster import Cluster
 from citadelle.model.credentials import BACKUP_ROLE
 from citadelle.model.settings import Settings
@@ -31,15 +32,18 @@ SELECT rolname || CASE WHEN rolpassword IS NULL THEN ' : sans mot de passe'
     ELSE ' : autre chose que SCRAM' END
 FROM pg_authid WHERE rolcanlogin AND coalesce(rolpassword, '') NOT LIKE 'SCRAM-SHA-256$%';
 """
+# The role of `dba` and those that are in it: PG-43 judges them.
+DBAS = f"""(SELECT a.oid FROM pg_roles a, pg_roles b
+    WHERE b.rolname = '{DBA}' AND NOT a.rolsuper AND pg_has_role(a.oid, b.oid, 'MEMBER'))"""  # noqa: S608  # a constant
 # Of PostgreSQL's own roles (made with the cluster, see FOREIGN) and of Citadelle's: people's roles
 # in a group of theirs are ordinary. A place among the reserved connections is no right to anything.
-MEMBERS = """
+MEMBERS = f"""
 SELECT m.rolname || ' dans ' || g.rolname
 FROM pg_auth_members a JOIN pg_roles g ON g.oid = a.roleid JOIN pg_roles m ON m.oid = a.member
 WHERE m.rolname NOT LIKE 'pg\\_%' AND g.rolname <> 'pg_use_reserved_connections'
-AND (g.oid < 16384 OR g.rolname = 'citadelle_audit'
-    OR has_database_privilege(g.oid, 'postgres', 'CONNECT'));
-"""
+AND m.rolname <> '{DBA}' AND (g.oid < 16384 OR g.rolname = 'citadelle_audit'
+    OR has_database_privilege(g.oid, 'postgres', 'CONNECT') AND g.oid NOT IN {DBAS});
+"""  # noqa: S608  # constants
 # Databases that nobody enters (template0) keep PostgreSQL's own rights.
 PUBLIC_DATABASES = """
 SELECT d.datname || ' : ' || a.privilege_type
@@ -85,16 +89,16 @@ SELECT p.oid::regproc || ' ' || coalesce(array_to_string(p.proconfig, ' '), 'san
         AND p.prorettype <> 'event_trigger'::regtype THEN ' (PUBLIC)' ELSE '' END
 FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner WHERE p.prosecdef AND r.rolsuper;
 """
-# Of whole databases, by name, and of the cluster's own roles: nobody else enters `postgres`.
-OVERRIDES = """
+# Of whole databases, by name, and of the cluster's own roles: only DBAs enter `postgres` too.
+OVERRIDES = f"""
 SELECT coalesce(r.rolname, 'tous') || coalesce(' (' || d.datname || ')', '') || ' : '
     || CASE WHEN r.oid IS NULL THEN (SELECT string_agg(name, ', ' ORDER BY name COLLATE "C")
         FROM unnest(s.setconfig) AS one, lower(split_part(one, '=', 1)) AS name)
     ELSE array_to_string(s.setconfig, ', ') END
 FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
     LEFT JOIN pg_database d ON d.oid = s.setdatabase
-WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT');
-"""
+WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT') AND r.oid NOT IN {DBAS};
+"""  # noqa: S608  # a constant
 # What is in an application's way when it saves its database, extensions excepted.
 SUPERUSER_S = """
 SELECT 'schéma ' || n.nspname FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
@@ -226,8 +230,12 @@ CONTROLS = (
         (CIS + "4.10",),
         _only(
             VERIFIERS,
-            lambda _: [f"{BACKUP_ROLE} : sans mot de passe"],
-            f"toutes les empreintes sont SCRAM-SHA-256 ; {BACKUP_ROLE} n'entre que par la socket",
+            lambda c: [
+                f"{role} : sans mot de passe"
+                for role in (BACKUP_ROLE, *c.settings.catalog.ldap_accounts)
+            ],
+            f"toutes les empreintes sont SCRAM-SHA-256 ; {BACKUP_ROLE} n'entre que par la socket, "
+            "et un rôle de l'annuaire (PG-07) n'en a pas",
         ),
     ),
     Control(
@@ -241,8 +249,8 @@ CONTROLS = (
                 f"{BACKUP_ROLE} dans pg_read_all_settings",
                 f"{BACKUP_ROLE} dans pg_checkpoint",
             ],
-            "la supervision dans pg_monitor, les sauvegardes lisent les réglages ; personne ne lit "
-            "un fichier ni ne lance un programme du serveur",
+            "la supervision dans pg_monitor, les sauvegardes lisent les réglages, les DBA sont "
+            "dans PG-43 ; personne ne lit un fichier ni ne lance un programme du serveur",
         ),
     ),
     Control(

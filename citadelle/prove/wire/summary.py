@@ -13,10 +13,9 @@ from citadelle.model.topology import Topology
 from citadelle.prove.wire.judgement import Judgement
 from citadelle.prove.wire.neighbours import Neighbour
 
-# Neither a second repository nor a server to leave: the cluster that is watched has no such place.
-WATCHED = tuple(
-    flow for flow in FLOWS if flow.port not in ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT")
-)
+# The cluster that is watched has no second repository, no server to leave, no directory.
+ABSENT = ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT", "LDAP_PORT")
+WATCHED = tuple(flow for flow in FLOWS if flow.port not in ABSENT)
 
 
 @dataclass(frozen=True)

@@ -72,6 +72,8 @@ def test_comments_are_kept(name: str, file: str) -> None:
     template = (ROOT / "config" / render.TEMPLATES[READERS[name].role][file]).read_text()
     # Not those that only an extension or a logical slot brings.
     template = re.sub(r"(?s){% if [^%]*(preloaded|logical)[^%]*%}.*?{% endif %}", "", template)
+    # Nor those of a directory or of a DBA.
+    template = re.sub(r"(?s){% if [^%]*(ldap|dba)_[^%]*%}.*?{% endif %}", "", template)
     comments = [line.lstrip().startswith(COMMENT) for line in template.splitlines()]
     kept = [line.lstrip().startswith(COMMENT) for line in rendered(name, file).splitlines()]
 

@@ -1,0 +1,118 @@
+"""The directory and the DBA in .env and databases.yml: what is refused, and who enters where."""
+
+import pytest
+import yaml
+
+from citadelle.base.errors import CitadelleError
+from citadelle.databases import state
+from citadelle.deploy import compose, delivery, render
+from citadelle.model import directory
+from citadelle.model.roles import Container, Role
+from citadelle.observe import entrances
+from tests.unit import factory, image_files, pki_home
+
+PASSWORD = "secret de l'annuaire"
+SEARCH = {
+    "LDAP_ADDRESS": "192.0.2.10",
+    "LDAP_NAME": "dc1.chu.test",
+    "LDAP_CA": "annuaire.crt",
+    "LDAP_BASE_DN": "dc=chu,dc=test",
+    "LDAP_BIND_DN": 'cn=la "recherche",dc=chu,dc=test',
+    "LDAP_BIND_PASSWORD": PASSWORD,
+}
+SIMPLE = SEARCH | dict.fromkeys(("LDAP_BASE_DN", "LDAP_BIND_DN", "LDAP_BIND_PASSWORD"), "")
+SIMPLE |= {"LDAP_USER_DN": "$username@chu.test"}
+FILE = """
+roles:
+  +gens: {ldap: oui, databases: {app: read-only}, networks: [10.20.0.0/16]}
+  marie: {groups: [gens]}
+  paul: {dba: oui, networks: [10.30.0.0/16]}
+"""
+PG, POOLER = Container("pg1", Role.PG, "pg1"), Container("pgbouncer1", Role.PGBOUNCER, "pgbouncer1")
+
+
+@pytest.mark.parametrize(
+    ("variables", "roles", "cause"),
+    [
+        (SEARCH | {"LDAP_CA": ""}, "", "LDAP_CA est vide"),
+        (SEARCH | {"LDAP_NAME": ""}, "", "LDAP_NAME doit dire"),
+        (SEARCH | {"LDAP_ADDRESS": "127.0.0.1"}, "", "c'est lui-même"),
+        (SEARCH | {"LDAP_BASE_DN": ""}, "", "un seul des deux"),
+        (SEARCH | {"LDAP_USER_DN": "uid=$username"}, "", "un seul des deux"),
+        (SEARCH | {"LDAP_BIND_PASSWORD": ""}, "", "vont ensemble"),
+        (SEARCH | {"LDAP_FILTER": "(uid=marie)"}, "", "LDAP_FILTER"),
+        (SEARCH | {"LDAP_FILTER": "(&(uid=$username)(a=b)"}, "", "LDAP_FILTER"),
+        (SEARCH | {"LDAP_BASE_DN": "dc=a\nhostssl all"}, "", "caractère de contrôle"),
+        (SEARCH | {"IMPORT_ADDRESS": "192.0.2.9", "IMPORT_PORT": "636"}, "", "déjà ce port"),
+        (SIMPLE | {"LDAP_USER_DN": "uid=marie"}, "", "doit contenir"),
+        ({}, "marie: {ldap: oui}", "ligne 1 : marie : ldap demande LDAP_ADDRESS"),
+        (SEARCH, "marie: {ldap: oui, expires: 2030-01-01}", "expires est sans effet"),
+        (SEARCH, "app: {ldap: oui}", "pour des personnes"),
+        ({}, "+g: {dba: oui}, app: {groups: [g]}", "pour des personnes"),
+        (SEARCH, "'a(b)': {ldap: oui}", "ne lirait pas"),
+        (SIMPLE, "'a,ou=admins': {ldap: oui}", "ne lirait pas"),
+        ({}, "citadelle_dba: {}", "réservé"),
+    ],
+)
+def test_refused(variables, roles, cause):
+    """Each with its cause."""
+    with pytest.raises(CitadelleError, match=cause):
+        factory.topology(**variables, databases=f"roles: {{{roles}}}")
+
+
+def test_filter_of_active_directory_is_taken():
+    """Members of a group, through other groups, whose account is not disabled."""
+    text = (
+        "(&(sAMAccountName=$username)(memberOf:1.2.840.113556.1.4.1941:=cn=DBA,dc=chu,dc=test)"
+        "(!(userAccountControl:1.2.840.113556.1.4.803:=2)))"
+    )
+
+    assert text in directory.method(factory.topology(**SEARCH, LDAP_FILTER=text).settings)
+
+
+@pytest.mark.parametrize("pooling", ["souple", "strict"])
+def test_who_enters_where(pooling):
+    """A person by the directory alone, a DBA everywhere; both directly, from their networks."""
+    topology = factory.topology(**SEARCH, POOLING=pooling, databases=FILE)
+    server = entrances.lines(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
+    pooler = entrances.lines(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
+
+    def ways(lines, role, database):
+        found = entrances.ways(lines, role, (), [database])
+        return [(line.address, line.method) for line in found if not line.certificate]
+
+    assert ways(server, "marie", "app") == [("10.20.0.0/16", "ldap")]
+    assert ways(server, "marie", "postgres") == ways(pooler, "marie", "app") == []
+    for lines, database in ((server, "app"), (server, "postgres"), (pooler, "app")):
+        assert ways(lines, "paul", database) == [("10.30.0.0/16", "scram-sha-256")]
+    assert ways(pooler, "paul", "postgres") == []
+
+
+def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
+    """The password is in one file of each PostgreSQL; the relay has the name that they ask for."""
+    home = pki_home.issue(tmp_path)
+    (tmp_path / "annuaire.crt").write_text("autorité")
+    before, after = factory.cluster(home), factory.cluster(home, **SEARCH, databases=FILE)
+    digests = delivery.digests(after)
+    services = yaml.safe_load(compose.file(after.topology, digests))["services"]
+    holding = [
+        f"{one.name}/{path}"
+        for one in after.topology.readers
+        for path, content in delivery.files(after, one).items()
+        if PASSWORD.encode() in content
+    ]
+    domain = image_files.load("postgres/launch.py").DIRECTORY["LOCALDOMAIN"]
+
+    assert dict(digests.items() - delivery.digests(before).items()).keys() == {"pg1-import"}
+    assert compose.wanted(before) == compose.wanted(after.with_settings(ldap_port=389))
+    assert holding == [f"{node}/ldap.secret" for node in after.pg]
+    assert services["pg1-import"]["networks"]["pg"]["aliases"] == [f"dc1.chu.test.{domain}"]
+
+
+def test_members_take_after_their_group():
+    """A plan shows it for each account; a group itself has no login to change."""
+    specs = state.wanted(factory.topology(**SEARCH, databases=FILE), state.State())
+
+    assert specs[state.ROLE, "marie"]["ldap"]
+    assert "ldap" not in specs[state.ROLE, "gens"]
+    assert specs[state.ROLE, "paul"]["member_of"] == ["citadelle_dba"]

@@ -50,6 +50,7 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
         "kind": f"Une seule sorte : {', '.join((*trace_.KINDS.values(), trace_.REFUSAL))}.",
         "json": "Écrire chaque ligne de PostgreSQL en entier, en JSON.",
         "base": "Une seule base, même supprimée depuis.",
+        "by": "Les sessions de superutilisateur d'un seul exploitant (« invoke psql »).",
     }
 )
 def trace(
@@ -60,6 +61,7 @@ def trace(
     kind: str = "",
     json: bool = False,
     base: str = "",
+    by: str = "",
 ) -> None:
     """Dire qui a fait quoi dans les données, sur tous les nœuds.
 
@@ -74,6 +76,7 @@ def trace(
         nodes = [node for node in cluster.pg if node not in silent]
         for act in trace_.search(cluster, trace_.since(since), user, nodes):
             chosen = kind in ("", act.kind) and base in ("", act.entry.get("dbname"))
+            chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
             if chosen and about in f"{act.target} {act.text}":
                 sys.stdout.write((act.json if json else str(act)) + "\n")
         if silent:

@@ -21,7 +21,7 @@ from citadelle.commands.shared import (
     tools_run,
     tty,
 )
-from citadelle.observe import show
+from citadelle.observe import show, trace
 
 # An index's predicate, a view, a default: PostgreSQL computes them as whoever asks
 # (tests/security/test_borrowed_rights.py).
@@ -41,7 +41,8 @@ WARNING = (
 def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> None:
     """Ouvrir psql : pooler, 5000, 5001 ou superutilisateur.
 
-    psql demande le mot de passe de tout autre rôle que APP_USER.
+    psql demande le mot de passe de tout autre rôle que APP_USER. La trace d'audit nomme
+    l'exploitant d'une session de superutilisateur.
     """
     with operator():
         if user and path == "superuser":
@@ -52,7 +53,14 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
             if sys.stdin.isatty():
                 console.print(f"[yellow]⚠[/] {WARNING}")
             argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
-            finish(engine.interactive(["exec", tty(), cluster.topology.container(leader), *argv]))
+            # By the environment: `\connect` keeps it.
+            options = (tty(), f"--env=PGAPPNAME={trace.signature()}")
+            container = cluster.topology.container(leader)
+            finish(engine.interactive(["exec", *options, container, *argv]))
+        elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
+            raise CitadelleError(
+                f"« {user} » est un rôle de l'annuaire, que PgBouncer refuse : --path rw, ou ro."
+            )
         else:
             tools_run("psql", *show.psql_arguments(cluster.topology, path, base, user))
 

@@ -8,11 +8,15 @@ from __future__ import annotations
 import csv
 import heapq
 import json
+import os
+import pwd
 import re
+import socket
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
@@ -42,6 +46,11 @@ SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
 SEARCH = "/usr/local/lib/citadelle/log_files.py"
 AGO = re.compile(r"(\d{1,4})([hj])")
+# How the application_name of an operator's superuser session begins; the line of its login, which
+# no later SET changes.
+OPERATOR = "exploitant:"
+LOGIN = re.compile(rf"connection authorized: .* application_name={OPERATOR}(\S+)")
+LOGIN_UID = Path("/proc/self/loginuid")
 
 
 @dataclass(frozen=True)
@@ -54,6 +63,8 @@ class Act:
     kind: str
     target: str
     text: str
+    # Who opened this session of the superuser by `invoke psql`, as account@workstation.
+    operator: str = ""
 
     @property
     def key(self) -> tuple[object, ...]:
@@ -68,15 +79,28 @@ class Act:
     @property
     def json(self) -> str:
         """PostgreSQL's whole line, and whose it is."""
-        return printable(json.dumps({"node": self.node, **self.entry}, ensure_ascii=False))
+        whose = {"node": self.node} | ({"operator": self.operator} if self.operator else {})
+        return printable(json.dumps(whose | self.entry, ensure_ascii=False))
 
     def __str__(self) -> str:
         names = ("user", "dbname", "remote_host", "application_name")
-        who = " ".join(str(self.entry.get(name, "-")) for name in names)
+        entry = self.entry | ({names[-1]: OPERATOR + self.operator} if self.operator else {})
+        who = " ".join(str(entry.get(name, "-")) for name in names)
         head = f"{self.moment.astimezone():%Y-%m-%d %H:%M:%S} {self.node} {who}"
         return (
             f"{printable(head)} : {self.kind} {printable(self.target)}\n    {printable(self.text)}"
         )
+
+
+def signature() -> str:
+    """Return the application_name that names who runs this command, also under su or sudo."""
+    name = os.environ.get("SUDO_USER", "") if os.getuid() == 0 else ""
+    with suppress(OSError, KeyError, ValueError, OverflowError):  # no login, as in a service
+        name = pwd.getpwuid(int(LOGIN_UID.read_text(encoding="ascii"))).pw_name
+    with suppress(KeyError):
+        name = name or pwd.getpwuid(os.getuid()).pw_name
+    who = f"{name or os.getuid()}@{socket.gethostname().partition('.')[0]}"
+    return OPERATOR + re.sub(r"\s", "_", who)
 
 
 def since(text: str) -> datetime:
@@ -101,7 +125,8 @@ def search(
     """
     # Its second account too: what it does is the role's.
     names = (user, suffixed(user, SECOND)) if user else ()
-    words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names] or WORDS
+    words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names]
+    words = words or [*WORDS, f"application_name={OPERATOR}"]
     previous = None
     with ExitStack() as stack:
         found = [
@@ -128,7 +153,18 @@ def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[s
 def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:
     """Yield the acts of a log. Who is refused may have given a name that is no UTF-8."""
     entries = (json.loads(line.decode(errors="replace")) for line in stream)
-    return (act for entry in entries if (act := act_of(node, entry)))
+    operators: dict[str, str] = {}
+    for entry in entries:
+        # Only the cluster's own accounts enter by the socket: nobody else signs as an operator.
+        local = entry.get("remote_host") == "[local]"
+        entering = local and entry.get("file_name") == "postinit.c"
+        if entering and (login := LOGIN.search(entry["message"])):
+            operators[entry["session_id"]] = login[1]
+        if act := act_of(node, entry):
+            # The login may be in an older file.
+            named = str(entry.get("application_name", "")) if local else ""
+            said = named.removeprefix(OPERATOR) if named.startswith(OPERATOR) else ""
+            yield replace(act, operator=operators.get(entry.get("session_id"), said))
 
 
 def act_of(node: str, entry: dict[str, Any]) -> Act | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -192,3 +193,22 @@ def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
 def test_writers(node: str, names: list[str]) -> None:
     """What PostgreSQL says is kept beside it."""
     assert show.writers(node) == names
+
+
+def test_operator_is_that_of_the_login() -> None:
+    """Whatever name the session takes later; a client of the network is no operator."""
+    login = "connection authorized: user=postgres database=app application_name=exploitant:al@poste"
+    read = READ.format("SELECT 1", "<none>")
+    lines = [
+        entry(login, remote_host="[local]", file_name="postinit.c"),
+        entry(read, remote_host="[local]", application_name="autre"),
+        entry(login, session_id="c.d", file_name="postinit.c"),
+        entry(read, session_id="c.d", application_name="exploitant:al@poste"),
+    ]
+    stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
+
+    signed, other = trace._acts("pg1", stream)
+
+    assert (signed.operator, other.operator) == ("al@poste", "")
+    assert "[local] exploitant:al@poste : lecture" in str(signed)
+    assert json.loads(signed.json)["operator"] == "al@poste"

@@ -1,0 +1,118 @@
+"""A site's directory: Debian's slapd in a container of its own; OpenSSL is its authority."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import contextmanager
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined, labels
+from citadelle.deploy import debian, image_build, images
+from tests.probes.network import bridge
+
+NAME, BASE = "annuaire.chu.test", "dc=chu,dc=test"
+SEARCHER, SEARCHER_PASSWORD = f"cn=recherche,{BASE}", 'secret "de" l\'annuaire, $1#é'
+PASSWORD = "mot de passe de l'été"
+PEOPLE = ("marie.dupont", "rené", "intrus")
+PORT, NOBODY, START_SECONDS = 16636, 65534, 30
+RECIPE = """
+ARG BASE
+FROM ${BASE}
+RUN printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d \
+ && apt-get update && DEBIAN_FRONTEND=noninteractive \
+      apt-get install -y --no-install-recommends slapd ldap-utils openssl \
+ && rm -rf /var/lib/apt/lists/*
+"""
+ENTRIES = (
+    f"dn: {BASE}\nobjectClass: domain\ndc: chu\n\n"
+    f"dn: {SEARCHER}\nobjectClass: person\ncn: recherche\nsn: recherche\n"
+    f"userPassword: {SEARCHER_PASSWORD}\n\n"
+) + "".join(
+    f"dn: uid={one},{BASE}\nobjectClass: account\nobjectClass: simpleSecurityObject\nuid: {one}\n"
+    f"userPassword: {PASSWORD}\n\n"
+    for one in PEOPLE
+)
+# As Active Directory: nothing in clear, and nothing to read for the anonymous.
+CONFIGURATION = f"""
+include /etc/ldap/schema/core.schema
+include /etc/ldap/schema/cosine.schema
+modulepath /usr/lib/ldap
+moduleload back_mdb
+pidfile /tmp/slapd.pid
+TLSCertificateFile /tmp/server.crt
+TLSCertificateKeyFile /tmp/server.key
+security tls=1
+database mdb
+suffix "{BASE}"
+directory /tmp/data
+access to attrs=userPassword by * auth
+access to * by users read by * auth
+"""
+# slapd's tables grow with the limit of open files.
+START = f"""
+cd /tmp; mkdir data; printf %s "$1" > slapd.conf; printf %s "$2" > entries.ldif; ulimit -n 1024
+new() {{ openssl req -x509 -newkey rsa:2048 -nodes -keyout $1.key -out $1.crt "${{@:2}}"; }}
+new ca -subj /CN=CHU
+new other -subj /CN=CHU
+new server -subj /CN={NAME} -CA ca.crt -CAkey ca.key -addext subjectAltName=DNS:{NAME} \
+  -addext basicConstraints=CA:FALSE
+/usr/sbin/slapadd -f slapd.conf -l entries.ldif
+/usr/sbin/slapd -d 0 -f slapd.conf -h "$0" & wait
+"""
+
+
+class Directory:
+    """The server."""
+
+    def __init__(self, container, address):
+        self.container, self.address = container, address
+
+    def authority(self, name="ca"):
+        """Return its own, or `other`, of the same name and another key."""
+        return engine.execute(self.container, "cat", f"/tmp/{name}.crt")
+
+    def missing(self):
+        """Return why it does not serve yet."""
+        client = ("env", "LDAPTLS_REQCERT=never", "ldapwhoami", "-x")
+        try:
+            engine.execute(self.container, *client, "-H", f"ldaps://{self.address}:{PORT}")
+        except CitadelleError as error:
+            return str(error)
+        return None
+
+    @contextmanager
+    def hanging(self):
+        """It takes connections, and says nothing."""
+        signal = 'kill -"$0" "$(cat /tmp/slapd.pid)"'
+        engine.execute(self.container, "sh", "-c", signal, "STOP")
+        try:
+            yield
+        finally:
+            engine.execute(self.container, "sh", "-c", signal, "CONT")
+
+
+def _image(settings):
+    digest = hashlib.sha256((settings.base_image + RECIPE).encode()).hexdigest()
+    image = f"citadelle-annuaire:{digest[:12]}"
+    if image not in images.known():
+        base = f"--build-arg=BASE={debian.base_image(settings)}"
+        argv = ("build", "--force-rm", f"--tag={image}", base, "-")
+        engine.docker(*argv, stdin=RECIPE.encode(), seconds=image_build.BUILD_SECONDS)
+    return image
+
+
+@contextmanager
+def running(cluster):
+    """Start one on this machine's own address, and remove it afterwards."""
+    name, address = f"{cluster.name}-annuaire", bridge()
+    options = ["--detach", f"--name={name}", *labels(cluster), f"--tmpfs=/tmp:uid={NOBODY}"]
+    box = Confined(_image(cluster.settings), "host", NOBODY, options=options)
+    box.run("bash", "-euc", START, f"ldaps://{address}:{PORT}", CONFIGURATION, ENTRIES)
+    try:
+        found = Directory(name, address)
+        wait_until(found.missing, name, START_SECONDS)
+        yield found
+    finally:
+        engine.docker("rm", "--force", name)

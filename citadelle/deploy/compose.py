@@ -21,7 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, reloadable, render
-from citadelle.model import credentials, endpoints, names, tuning
+from citadelle.model import credentials, directory, endpoints, names, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
@@ -47,7 +47,7 @@ LABEL = "fr.citadelle.definition"
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
 # Ports that compose has no use for: as published, and those of the house's own servers.
-ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur")
+ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur", "port/annuaire")
 
 
 def file(
@@ -77,6 +77,7 @@ def file(
         kind_of=kind_of,
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
+        relay_names=directory.relay_names(topology.settings),
         outside=partial(outside, topology),
         told={c.name: names.environment(topology, c) for c in topology.containers},
         hosts={c.name: names.hosts(topology, c) for c in topology.containers},

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import client_tls, names, nat, pools, tuning
+from citadelle.model import client_tls, directory, names, nat, pools, tuning
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -86,6 +86,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "audited": audited(topology),
         "ciphers": client_tls.CIPHERS,
         "chosen": tuning.local(topology.settings),
+        "ldap": directory,
         "accesses": topology.settings.catalog.accesses(),
     }
 
@@ -118,6 +119,8 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
         "nat": nat.links(topology, container.node),
         "machine": topology.gateway_address(doors[0].network),
         "share": OPERATOR_SHARE,
+        "ldap_waiting": directory.waiting(topology) if kind == "pg" else 0,
+        "relay": topology.address("import", "pg"),
         "only_from": topology.only_from if kind == "watch" else None,
     }
 

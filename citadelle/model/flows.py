@@ -151,6 +151,10 @@ FLOWS = (
         Flow("pg", "collector", network, "IMPORT_PORT", "TLS de bout en bout", "SCRAM lié au TLS")
         for network in ("pg", "out")
     ),
+    *(
+        Flow("pg", "collector", net, "LDAP_PORT", "TLS ou STARTTLS", "certificat + mot de passe")
+        for net in ("pg", "out")
+    ),
 )
 # Only for servers given by name (model/names.py). Apart from FLOWS, which is all TCP, encrypted,
 # and on ports of .env.

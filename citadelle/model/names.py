@@ -10,6 +10,7 @@ import json
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address, IPv4Network
 
+from citadelle.model import directory
 from citadelle.model.network_variables import is_address
 from citadelle.model.networks import subnets
 from citadelle.model.roles import Container, Role
@@ -46,7 +47,7 @@ class Named:
 def relayed(s: Settings) -> dict[int, tuple[str, int]]:
     """Return the servers that PostgreSQL calls, by their port at the relay."""
     former = {s.import_port: (s.import_address, s.import_port)} if s.import_address else {}
-    return former | s.catalog.foreign
+    return former | s.catalog.foreign | directory.relayed(s)
 
 
 def of(topology: Topology, container: Container) -> list[Named]:

@@ -15,4 +15,5 @@ _PG_init(void)
 	silence_probes();
 	reset_pooled_sessions();
 	keep_internal_tls();
+	hide_directory_password();
 }

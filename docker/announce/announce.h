@@ -11,6 +11,9 @@ extern void silence_probes(void);
 extern void reset_pooled_sessions(void);
 extern void keep_internal_tls(void);
 
+/* directory.c */
+extern void hide_directory_password(void);
+
 /* settings.c */
 extern void announce_settings(void);
 extern void watch_settings(void);

@@ -4,6 +4,7 @@ from invoke.collection import Collection
 
 from citadelle.commands import (
     airgap,
+    authority,
     backups,
     certificates,
     chaos,
@@ -43,6 +44,7 @@ GROUPS = {
     "certs": (
         *(certificates.certs, certificates.certs_list, certificates.certs_check),
         *(certificates.certs_renew, certificates.certs_timer),
+        *(authority.certs_request, authority.certs_import, authority.certs_revert),
     ),
     "machines": (machines.machines_check, machines.machines_prepare),
     "node": (cluster.node_remove, repairs.node_rebuild),

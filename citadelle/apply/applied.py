@@ -31,6 +31,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.model.variables import Secret
 from citadelle.observe import major
+from citadelle.pki.site import folder
 
 # Outside Patroni's prefix: only root reads or writes it.
 KEY = "/citadelle/applied"
@@ -80,7 +81,9 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
     found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
-    authorities = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/ca.crt")))
+    names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
+    paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))
+    authorities = (path.read_bytes() for path in paths)
     first_end = datetime.fromtimestamp(min(pki.ends(cluster).values()), UTC)
     templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
     return found | {

@@ -37,6 +37,7 @@ from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
 from citadelle.observe.status import Status
+from citadelle.pki.site import service
 
 # A start, the changes, and what only their reload shows to need a restart; then it is stuck.
 ROUNDS = 5
@@ -141,7 +142,10 @@ def run(
             "plan » dit quoi, « invoke logs » pourquoi."
         )
     _in_force(found, changed)
-    return _finish(roll, found)
+    seen = _finish(roll, found)
+    if not (found.actions or scope.node) and service.advance(cluster):
+        return run(roll, approve=approve, strays=strays)
+    return seen
 
 
 def _finish(roll: Roll, found: Plan) -> Status | None:

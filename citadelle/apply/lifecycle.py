@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 import psycopg
 import yaml
 
+from citadelle import pki
 from citadelle.apply import (
     applied,
     election,
@@ -356,4 +357,5 @@ def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
     """Show members, roles and addresses, then how long everything took."""
     console.print(show.cluster(seen or status.observe(cluster)))
     total = sum(seconds for _, seconds in steps.durations)
-    console.print(f"Prêt en {total:.0f} s. Autorité des clients : build/pki/server/ca.crt")
+    authority = pki.clients_file(cluster.home).relative_to(cluster.home.path)
+    console.print(f"Prêt en {total:.0f} s. Autorité des clients : {authority}")

@@ -5,11 +5,16 @@ from __future__ import annotations
 import ssl
 from collections.abc import Iterator
 
+from cryptography.hazmat.primitives.serialization import Encoding
+
 from citadelle.clients import engine, https
 from citadelle.clients.postgres import SSL_REQUEST
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Protocol
+from citadelle.model.inventory import certificates
 from citadelle.model.roles import Container, Role
+from citadelle.pki import chains
+from citadelle.pki.site import folder
 
 # From inside the pod; in TLS 1.3, the server shows its certificate before it asks for one.
 ON_LOOPBACK = "import ssl, sys; print(ssl.get_server_certificate(('127.0.0.1', sys.argv[1])))"
@@ -17,10 +22,11 @@ ON_LOOPBACK = "import ssl, sys; print(ssl.get_server_certificate(('127.0.0.1', s
 
 def outdated(cluster: Cluster, container: Container) -> str | None:
     """Return, in French, a listener that does not show the certificate of build/pki, if any."""
+    specs = {(spec.plane, spec.name): spec for spec in certificates(cluster.topology)}
     try:
         for port, plane, name, shown in _handshakes(cluster, container):
-            issued = (cluster.home.pki / plane / f"{name}.crt").read_text(encoding="ascii")
-            if shown != ssl.PEM_cert_to_DER_cert(issued):
+            issued, _ = folder.delivered(cluster.home, specs[plane, name])
+            if shown != chains.parse(issued)[0].public_bytes(Encoding.DER):
                 return f"{container.name} montre l'ancien sur son port {port}"
     except OSError as error:
         return f"{container.name} : {error}"

@@ -6,6 +6,7 @@ from typing import Any
 
 import psycopg
 
+from citadelle import pki
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
 
@@ -40,7 +41,7 @@ def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
         "user": s.app_user,
         "password": s.app_password.reveal(),
         "sslmode": "verify-full",
-        "sslrootcert": str(cluster.home.pki / "server" / "ca.crt"),
+        "sslrootcert": str(pki.trust_file(cluster.home, "server")),
         "connect_timeout": CONNECT_SECONDS,
         "gssencmode": "disable",
         # Whatever the operator's account has for its own use: ~/.postgresql, PGOPTIONS.

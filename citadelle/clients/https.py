@@ -30,7 +30,8 @@ def context(home: Home, plane: str, name: str | None = "operator") -> ssl.SSLCon
         CitadelleError: when the certificates are not issued yet.
     """
     try:
-        tls = ssl.create_default_context(cafile=str(home.pki / plane / "ca.crt"))
+        tls = ssl.create_default_context(cafile=str(pki.trust_file(home, plane)))
+        tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a page's leaf may be trusted itself
         tls.minimum_version = ssl.TLSVersion.TLSv1_3
         if name is not None:
             stem = home.pki / plane / name

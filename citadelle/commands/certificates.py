@@ -47,7 +47,7 @@ def certs(_c: Context, detail: bool = False) -> None:
         for line in show.issued(issued, detail=detail):
             console.print(f"  {line}")
         console.print(f"{quantity(len(issued), 'certificat émis')}.")
-        console.print(f"Autorité des clients : {cluster.home.pki / 'server' / 'ca.crt'}")
+        console.print(f"Autorité des clients : {pki.clients_file(cluster.home)}")
         console.print(f"Leurs entrées : {services.write(cluster)}")
 
 

@@ -8,6 +8,7 @@ from urllib.parse import quote
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle import pki
 from citadelle.apply import executor, planning
 from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
@@ -266,7 +267,7 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
     """
     password, s = env.draw(), cluster.settings
     accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
-    tls = f"sslmode=verify-full&sslrootcert={quote(str(cluster.home.pki / 'server' / 'ca.crt'))}"
+    tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"
 
     def address(service: str, database: str) -> str:
         points = (point for point in cluster.topology.endpoints if point.service == service)

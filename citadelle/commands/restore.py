@@ -12,6 +12,7 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 from psycopg.conninfo import make_conninfo
 
+from citadelle import pki
 from citadelle.apply import lifecycle
 from citadelle.backup import fetch, repository
 from citadelle.base.errors import CitadelleError
@@ -125,7 +126,7 @@ def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) ->
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
         tunnel = f"ssh -N -L {port}:127.0.0.1:{port} {ssh}"
         console.print(f"D'abord, dans un autre terminal : {tunnel}", soft_wrap=True)
-    ca = str(cluster.home.pki / "server" / "ca.crt")
+    ca = str(pki.clients_file(cluster.home))
     place = make_conninfo(
         host="127.0.0.1",
         port=port,

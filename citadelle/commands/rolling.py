@@ -28,6 +28,7 @@ from citadelle.commands.shared import alone, confirm, current_cluster, operator,
 from citadelle.deploy import services
 from citadelle.model import env_file, rules_places
 from citadelle.model.cluster import Cluster
+from citadelle.pki.site import service
 
 DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
 PATIENCE = {
@@ -63,12 +64,13 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             outage = any(action.outage for action in actions)
             _write({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
             return
-        for line in lost:
+        later = [*service.unfinished(cluster.home)]
+        for line in (*lost, *later):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
         if actions:
             planning.show(actions)
             console.print("« invoke up » applique ce plan.")
-        elif not lost:
+        elif not (lost or later):
             console.print("Rien à faire : le cluster est tel qu'il est décrit.")
 
 

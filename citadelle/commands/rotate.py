@@ -5,6 +5,7 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle import pki
 from citadelle.apply import rotation
 from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
 from citadelle.apply.rotation import OUTSIDE
@@ -19,6 +20,7 @@ from citadelle.model.inventory import PLANES
 from citadelle.observe import journal
 from citadelle.pki import overlap
 from citadelle.pki.overlap import Stage
+from citadelle.pki.site import folder
 
 
 @task(
@@ -84,9 +86,15 @@ def _show(cluster: Cluster) -> None:
     for plane, step in steps.items():
         grid.add_row(plane, step, OUTSIDE.get(plane, "–"))
     console.print(grid)
+    for one in folder.folders(cluster.home):
+        if one.read(folder.WANTED):
+            console.print(
+                f"{one.plane} : ce que le site a signé ne se remplace que par « invoke "
+                "certs.request »."
+            )
     for plane in OUTSIDE:
         if steps[plane] is not Stage.ALONE:
-            authority = cluster.home.pki / plane / "ca.crt"
+            authority = pki.clients_file(cluster.home, plane)
             console.print(
                 f"Donnez {authority} à qui connaît « {plane} » ; ensuite seulement, de nouveau "
                 f"« invoke rotate --authority {plane} »."

@@ -24,6 +24,7 @@ from citadelle.model.inventory import TRUSTED, certificates
 from citadelle.model.located import Located, Machine
 from citadelle.model.roles import Container, Role, reader
 from citadelle.model.topology import Topology
+from citadelle.pki.site import folder
 
 # HAProxy takes certificate and key in one file.
 PEM_ROLES = (Role.GATEWAY, Role.HAPROXY)
@@ -76,7 +77,7 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     texts = render.files(cluster.topology, container, pki.fingerprint(cluster.home))
     found = {path: text.encode() for path, text in texts.items()}
     for plane in TRUSTED[container.role]:
-        found[f"tls/ca-{plane}.crt"] = (cluster.home.pki / plane / "ca.crt").read_bytes()
+        found[f"tls/ca-{plane}.crt"] = folder.trusted_by(cluster.home, plane, container.role)
     if container.role is Role.WATCH:
         rules = render.template("watch/certificats.yml.j2", ends=pki.ends(cluster))
         found["certificats.yml"] = rules.encode()
@@ -89,9 +90,8 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
         found[f"tls/ca-{plane}.crt"] = _outside_authority(cluster.home, named, path)
     for certificate in certificates(cluster.topology):
         if certificate.container == container.name:
-            stem = cluster.home.pki / certificate.plane / certificate.name
-            crt, key = (stem.with_name(f"{stem.name}.{end}").read_bytes() for end in ("crt", "key"))
-            target = f"tls/{certificate.file}"
+            crt, key_file = folder.delivered(cluster.home, certificate)
+            key, target = key_file.read_bytes(), f"tls/{certificate.file}"
             if container.role in PEM_ROLES:
                 found[f"{target}.pem"] = crt + key
             else:

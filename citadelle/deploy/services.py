@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from citadelle import pki
 from citadelle.base import files
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -11,8 +12,8 @@ from citadelle.model.cluster import Cluster
 
 def write(cluster: Cluster) -> Path:
     """Write it beside the authority that clients verify; it holds no password."""
-    authority = cluster.home.pki / "server" / "ca.crt"
-    path = authority.with_name("pg_service.conf")
+    authority = pki.clients_file(cluster.home)
+    path = cluster.home.pki / "server" / "pg_service.conf"
     points = {
         service: [point for point in cluster.topology.endpoints if point.service == service]
         for service in ("rw", "ro", "pooled")

@@ -24,6 +24,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import diagnosis, major, words
 from citadelle.pki import overlap
+from citadelle.pki.site import service
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
 # What a new replica cures.
@@ -226,7 +227,7 @@ def health(cluster: Cluster) -> Status:
 
     What does not answer is reported, not raised.
     """
-    ca = cluster.home.pki / "server" / "ca.crt"
+    ca = pki.clients_file(cluster.home)
     shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
     # First: who does not answer is not waited for again.
     found, silent = containers.look(cluster)
@@ -284,6 +285,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
             *drilled.warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *overlap.unfinished(cluster.home),
+            *service.unfinished(cluster.home),
             *pki.ageing(cluster),
         ],
     )

@@ -18,16 +18,19 @@ from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES, certificates
-from citadelle.pki import checks, policy, store
+from citadelle.pki import checks, foreign, policy, store
 from citadelle.pki.checks import first_of_each
 from citadelle.pki.issuer import Issued, Issuer
-from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem, Stored
+from citadelle.pki.site import folder, judgment, service
+from citadelle.pki.site.folder import clients_file, trust_file
+from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
 
 __all__ = [
     "Issued",
     "Kind",
     "Problem",
     "Row",
+    "clients_file",
     "ensure",
     "expiry",
     "fingerprint",
@@ -35,6 +38,7 @@ __all__ = [
     "renew",
     "require",
     "rows",
+    "trust_file",
 ]
 
 ABSENT = "certificats absents : lancez « invoke certs »"
@@ -59,6 +63,8 @@ class Row:
 def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
     """Issue what is missing, wrong or due for renewal; leave the rest alone.
 
+    What another authority signed stays, be it wrong or expired.
+
     Raises:
         CitadelleError: before anything is written, if an authority cannot serve while
             certificates of its plane are still valid.
@@ -75,17 +81,36 @@ def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
             if ends[key] == ends[plane, AUTHORITY]:
                 del due[key]
     _refuse_to_orphan(cluster.home, [p for p in due.values() if p.name == AUTHORITY], disk.now)
-    issuer = Issuer(cluster.home, settings, disk, due, _serials(cluster.home))
-    return [issued for plane in PLANES for issued in issuer.plane(plane)]
+    foreign.refuse(cluster.home, [key for key in due if key[1] == AUTHORITY])
+    for key in foreign.among(cluster.home, due):
+        del due[key]
+    return _issue(cluster, disk, due, PLANES)
+
+
+def _issue(
+    cluster: Cluster, disk: checks.Disk, due: dict[tuple[str, str], Problem], planes: Sequence[str]
+) -> list[Issued]:
+    issuer = Issuer(cluster.home, cluster.settings, disk, due, _serials(cluster.home))
+    found = [issued for plane in planes for issued in issuer.plane(plane)]
+    service.refresh(cluster)
+    return found
 
 
 def ageing(cluster: Cluster, now: datetime | None = None) -> list[str]:
-    """Say which authorities end before a certificate of today would, and what to do (French)."""
+    """Say what `ensure` cannot renew, and what to do (French).
+
+    Authorities that end before a certificate of today would; what the site signed, or a hand put.
+    """
     disk = checks.read(cluster, now)
     due = first_of_each(checks.judge(disk, 0, cluster.settings.cert_days))
-    return [
+    authorities = [
         f"{due[plane, AUTHORITY]} : « invoke rotate --authority {plane} »"
         for plane in _ageing(cluster.home, due, disk.now)
+    ]
+    return [
+        *authorities,
+        *foreign.among(cluster.home, due).values(),
+        *judgment.warnings(cluster, now),
     ]
 
 
@@ -97,20 +122,30 @@ def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
     for plane in planes:
         if disk.authorities[plane].pair is None:
             raise CitadelleError(f"{disk.authorities[plane].problems[0]}. Rien n'a été écrit.")
-    issuer = Issuer(cluster.home, cluster.settings, disk, due, _serials(cluster.home))
-    return [issued for plane in planes for issued in issuer.plane(plane)]
+    foreign.refuse(cluster.home, due)
+    return _issue(cluster, disk, due, planes)
 
 
 def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[Problem]:
     """Return all that is wrong today or expires within the given number of days."""
-    return checks.judge(checks.read(cluster, now), days, days)
+    own = checks.judge(checks.read(cluster, now), days, days)
+    return own + judgment.problems(cluster, days, now)
 
 
 def require(cluster: Cluster, now: datetime | None = None) -> None:
     """Raise CitadelleError unless every certificate can serve right now."""
-    found = problems(cluster, 0, now)
+    require_own(cluster, now)
+    if found := [p for p in judgment.problems(cluster, 0, now) if p.kind is not Kind.SOON]:
+        advice = "« invoke certs.revert » revient à l'autorité de Citadelle."
+        raise CitadelleError("\n".join(["certificats du site refusés :", *map(str, found), advice]))
+
+
+def require_own(cluster: Cluster, now: datetime | None = None) -> None:
+    """The same, but for what the site signed."""
+    found = checks.judge(checks.read(cluster, now), 0, 0)
     if not found:
         return
+    foreign.refuse(cluster.home, first_of_each(found))
     if all(problem.kind is Kind.MISSING for problem in found):
         raise CitadelleError(f"{ABSENT} ({_shortened([p.file for p in found])})")
     lines = [str(problem) for problem in first_of_each(found).values()]
@@ -121,10 +156,15 @@ def require(cluster: Cluster, now: datetime | None = None) -> None:
 
 
 def rows(cluster: Cluster, now: datetime | None = None) -> list[Row]:
-    """Return every readable certificate, plane by plane, its authority first."""
+    """Return every readable certificate, plane by plane, its authority first, then the site's."""
     disk = checks.read(cluster, now)
     order = sorted(disk.all, key=lambda stored: PLANES.index(stored.plane))
-    return [_row(s, s.certificate, disk.now) for s in order if s.certificate]
+    own = [_row(s.plane, s.name, s.certificate, disk.now) for s in order if s.certificate]
+    return own + [
+        _row(one.path.name, name, chain[0], disk.now)
+        for one in folder.folders(cluster.home)
+        for name, chain in one.signed(one.read(folder.WANTED)).items()
+    ]
 
 
 def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
@@ -132,7 +172,8 @@ def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
 
     What a component shows is what was last delivered: never younger than what lies here.
     """
-    ending = [row for row in rows(cluster, now) if row.days_left < cluster.settings.cert_renew_days]
+    own = (row for row in rows(cluster, now) if row.plane in PLANES)  # the site's: see `ageing`
+    ending = [row for row in own if row.days_left < cluster.settings.cert_renew_days]
     if not ending:
         return None
     first = min(ending, key=lambda row: row.expiry)
@@ -153,7 +194,7 @@ def ends(cluster: Cluster) -> dict[str, int]:
             if name == AUTHORITY or (plane, name) in wanted
         )
         for plane in PLANES
-    }
+    } | {name: int(end.timestamp()) for name, end in judgment.ends(cluster).items()}
 
 
 def fingerprint(home: Home) -> str:
@@ -184,11 +225,11 @@ def _digest(certificate: x509.Certificate) -> str:
     return certificate.fingerprint(hashes.SHA256()).hex()[:16]  # 64 bits: to compare by eye
 
 
-def _row(stored: Stored, certificate: x509.Certificate, now: datetime) -> Row:
+def _row(plane: str, name: str, certificate: x509.Certificate, now: datetime) -> Row:
     expiry = certificate.not_valid_after_utc
     return Row(
-        stored.plane,
-        stored.name,
+        plane,
+        name,
         policy.subject(certificate),
         policy.alternative_names(certificate),
         policy.usages(certificate),

@@ -20,9 +20,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
-from citadelle.pki import policy, store
+from citadelle.pki import foreign, policy, store
 from citadelle.pki.checks import authority_name
 from citadelle.pki.policy import Validity
+from citadelle.pki.site import judgment, service
+from citadelle.pki.site.folder import Folder
 from citadelle.pki.store import AUTHORITY, NEXT
 
 
@@ -52,6 +54,7 @@ def unfinished(home: Home) -> Iterator[str]:
 def announce(cluster: Cluster, plane: str) -> None:
     """Have everybody trust a new authority too; it issues nothing yet."""
     home = cluster.home
+    _refuse_foreign(home, plane)
     new = store.read(home, plane, NEXT).pair
     if new is None:
         validity = Validity.of(datetime.now(UTC), cluster.settings.ca_days)
@@ -59,11 +62,18 @@ def announce(cluster: Cluster, plane: str) -> None:
         new = policy.new_authority(name, validity, x509.random_serial_number())
         store.write(home, plane, NEXT, new)
     store.trust(home, plane, [*store.trusted(home, plane), new.certificate])
+    service.refresh(cluster)
 
 
 def hand_over(cluster: Cluster, plane: str) -> None:
     """Have the new authority issue every certificate of the plane; the old one is still trusted."""
     home = cluster.home
+    _refuse_foreign(home, plane)
+    if judgment.lacks_next(Folder(home, plane)):
+        raise CitadelleError(
+            f"{plane} : le site n'a pas signé la nouvelle autorité, que ses clients refuseraient. "
+            f"« invoke certs.request --plane {plane} », « invoke certs.import », puis relancez."
+        )
     if plane == "server" and not home.identity.exists():
         # The cluster keeps its name: objects of the engine carry it.
         files.replace(home.identity, pki.fingerprint(home).encode())
@@ -88,4 +98,10 @@ def finish(cluster: Cluster, plane: str) -> None:
 
 def retire(cluster: Cluster, plane: str) -> None:
     """Have nobody trust the old authority any more."""
+    _refuse_foreign(cluster.home, plane)
     store.trust(cluster.home, plane, store.trusted(cluster.home, plane)[:1])
+    service.refresh(cluster)
+
+
+def _refuse_foreign(home: Home, plane: str) -> None:
+    foreign.refuse(home, [(plane, path.stem) for path in sorted((home.pki / plane).glob("*.crt"))])

@@ -69,20 +69,26 @@ class Validity:
 def new_authority(common_name: str, validity: Validity, serial: int) -> Pair:
     """Return a new self-signed authority."""
     key = ec.generate_private_key(CURVE())
-    builder = _builder(_name(common_name), key, validity, serial, _authority_extensions())
+    builder = _builder(_name(common_name), key, validity, serial, authority_extensions())
     return Pair(builder.issuer_name(_name(common_name)).sign(key, hashes.SHA256()), key)
 
 
-def new_leaf(spec: Certificate, authority: Pair, validity: Validity, serial: int) -> Pair:
-    """Return a new key with its certificate, signed by the authority.
+def new_leaf(
+    spec: Certificate,
+    authority: Pair,
+    validity: Validity,
+    serial: int,
+    key: ec.EllipticCurvePrivateKey | None = None,
+) -> Pair:
+    """Return a key, new unless given, with its certificate, signed by the authority.
 
     The authority's key identifier is copied from its certificate (RFC 5280, 4.2.1.1).
     """
-    key = ec.generate_private_key(CURVE())
+    key = key or ec.generate_private_key(CURVE())
     issuer = authority.certificate
     identifier = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     builder = (
-        _builder(_name(spec.common_name), key, validity, serial, _leaf_extensions(spec))
+        _builder(_name(spec.common_name), key, validity, serial, leaf_extensions(spec))
         .issuer_name(issuer.subject)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier),
@@ -96,12 +102,12 @@ def authority_differences(certificate: x509.Certificate, common_name: str) -> It
     """Yield, in French, what in the certificate is not this authority's."""
     if not is_issued_by(certificate, certificate):
         yield "n'est pas signé par lui-même"
-    yield from _differences(certificate, _name(common_name), _authority_extensions())
+    yield from _differences(certificate, _name(common_name), authority_extensions())
 
 
 def leaf_differences(certificate: x509.Certificate, spec: Certificate) -> Iterator[str]:
     """Yield, in French, what in the certificate differs from the inventory."""
-    yield from _differences(certificate, _name(spec.common_name), _leaf_extensions(spec))
+    yield from _differences(certificate, _name(spec.common_name), leaf_extensions(spec))
 
 
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
@@ -159,28 +165,29 @@ def _builder(
     return builder
 
 
-def _authority_extensions() -> Extensions:
+def authority_extensions() -> Extensions:
     """RFC 5280, 4.2.1.9: path length 0, it signs certificates of ends, no other authority."""
     return (
         (x509.BasicConstraints(ca=True, path_length=0), True),
-        (_key_usage("key_cert_sign", "crl_sign"), True),
+        (key_usage("key_cert_sign", "crl_sign"), True),
     )
 
 
-def _leaf_extensions(spec: Certificate) -> Extensions:
+def leaf_extensions(spec: Certificate) -> Extensions:
     """RFC 5280, 4.2.1.6: without a subject, the names are critical; with one, they are not."""
     sides = zip((spec.server, spec.client), USAGES, strict=True)
     names: list[x509.GeneralName] = [x509.DNSName(name) for name in sorted(set(spec.dns))]
     names += [x509.IPAddress(ip_address(ip)) for ip in sorted(set(spec.ips))]
     return (
         (x509.BasicConstraints(ca=False, path_length=None), True),
-        (_key_usage("digital_signature"), True),  # all that an ECDSA key does in TLS
+        (key_usage("digital_signature"), True),  # all that an ECDSA key does in TLS
         (x509.ExtendedKeyUsage([usage for wanted, usage in sides if wanted]), False),
         (x509.SubjectAlternativeName(names), not spec.common_name),
     )
 
 
-def _key_usage(*granted: str) -> x509.KeyUsage:
+def key_usage(*granted: str) -> x509.KeyUsage:
+    """Return the extension that grants these uses of a key, and no other."""
     bits = {usage: usage in granted for usage in KEY_USAGES}
     return x509.KeyUsage(**bits, encipher_only=False, decipher_only=False)
 

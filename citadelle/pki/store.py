@@ -5,7 +5,7 @@ An interruption leaves the old file or the new one, never a half (:mod:`citadell
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.pki import policy
+from citadelle.pki import chains, policy
 from citadelle.pki.policy import Pair
 
 # The name of each plane's authority, and of one that will take its place (see overlap.py); no
@@ -130,25 +130,37 @@ def write(
     Such a mismatch is seen and repaired by the next run. ``others`` are authorities that are
     trusted besides this one.
     """
-    key = pair.key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),  # components start unattended
-    )
     certificates = [pair.certificate, *others]
     folder = home.pki / plane
     try:
         for private in (home.pki, folder):
             private.mkdir(parents=True, exist_ok=True)
             private.chmod(0o700)
-        files.replace(folder / f"{name}.key", key, 0o600)
-        files.replace(folder / f"{name}.crt", _pem(certificates), 0o644)
+        files.replace(folder / f"{name}.key", key_pem(pair.key), 0o600)
+        files.replace(folder / f"{name}.crt", chains.pem(certificates), 0o644)
     except OSError as error:
         where = directory(home, plane)
         raise CitadelleError(
             f"{where} : écriture impossible ({error.strerror}). "
             "Vérifiez le propriétaire et la place sur le disque, puis relancez « invoke certs »."
         ) from error
+
+
+def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return a key as it is stored."""
+    return key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.NoEncryption(),  # components start unattended
+    )
+
+
+def private_key(path: Path) -> ec.EllipticCurvePrivateKey:
+    """Return a stored key; CitadelleError when it cannot serve."""
+    try:
+        return _key(path)
+    except _UnusableError as fault:
+        raise CitadelleError(f"{path} : {fault.reason} ; remettez-le du coffre.") from None
 
 
 def trusted(home: Home, plane: str) -> list[x509.Certificate]:
@@ -162,11 +174,7 @@ def trusted(home: Home, plane: str) -> list[x509.Certificate]:
 
 def trust(home: Home, plane: str, authorities: Sequence[x509.Certificate]) -> None:
     """Have a plane trust these authorities, and no other; the first one issues."""
-    files.replace(home.pki / plane / f"{AUTHORITY}.crt", _pem(authorities), 0o644)
-
-
-def _pem(certificates: Iterable[x509.Certificate]) -> bytes:
-    return b"".join(one.public_bytes(serialization.Encoding.PEM) for one in certificates)
+    files.replace(home.pki / plane / f"{AUTHORITY}.crt", chains.pem(authorities), 0o644)
 
 
 def _bytes(path: Path) -> bytes:

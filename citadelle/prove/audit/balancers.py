@@ -12,6 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.clients.haproxy import ADMIN_SOCKET, SOCKET
 from citadelle.model.cluster import Cluster
+from citadelle.pki import clients_file
 from citadelle.prove.audit import versions
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.probes import answer_in_clear, startup
@@ -169,7 +170,7 @@ def _admin_page(cluster: Cluster) -> Finding:
             yield "mot de passe non haché dans la configuration"
 
     point = cluster.topology.endpoint("admin", cluster.haproxy[0])
-    ca = (cluster.home.pki / "admin" / "ca.crt").relative_to(cluster.home.path)
+    ca = clients_file(cluster.home, "admin").relative_to(cluster.home.path)
     good = "sans mot de passe : 401 ; POST avec : 405 ; mot de passe haché (SHA-512)"
     command = f"curl --include --cacert {ca} https://{point.host}:{point.port}/"
     return judged(everywhere(cluster.haproxy, faults), good, command)

@@ -12,8 +12,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
-from citadelle.pki import checks, policy
+from citadelle.pki import checks, foreign, policy
 from citadelle.pki.checks import Disk
+from citadelle.pki.site import anchors, judgment
+from citadelle.pki.site.folder import ANCHORS, SERVED, folders
 from citadelle.pki.store import AUTHORITY, Stored, certificates
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.reads import judged, once
@@ -78,7 +80,8 @@ def _private_keys(cluster: Cluster) -> Finding:
     pki = cluster.home.pki
 
     def faults() -> Iterator[str]:
-        for folder in (pki, *(pki / plane for plane in PLANES)):
+        site = (one.path for one in folders(cluster.home))
+        for folder in (pki, *(pki / plane for plane in PLANES), *site):
             if stat.S_IMODE(folder.stat().st_mode) != PRIVATE_DIRECTORY:
                 yield f"{folder.relative_to(cluster.home.path)} : répertoire ouvert"
         for key in pki.glob("*/*.key"):
@@ -130,6 +133,23 @@ def _no_login(cluster: Cluster) -> Finding:
     return judged(faults, "plan dcs-client : aucun certificat ne porte de CN", LIST)
 
 
+def _site(cluster: Cluster) -> Finding:
+    """What the site signed is sound, and components trust nothing else that it signs."""
+    home = cluster.home
+    faults = [*map(str, judgment.problems(cluster, 0))]
+    faults += foreign.among(home, [(plane, AUTHORITY) for plane in ("server", "admin")]).values()
+    signers = set()
+    for one in folders(home):
+        trusted, signed = one.read(ANCHORS), one.signed(one.read(SERVED))
+        signers |= {f"{one.plane} sous « {policy.subject(c[-1])} »" for c in signed.values()}
+        faults += [
+            f"{one.plane} : « {policy.subject(extra)} » reconnu sans servir (« invoke up »)"
+            for extra in {*trusted} - {*anchors.needed(one, signed, trusted)}
+        ]
+    good = f"{', '.join(sorted(signers))} : chaînes vérifiées, racine inconnue des composants"
+    return judged(faults, good if signers else "aucune : Citadelle signe tout", CHECK)
+
+
 CONTROLS = (
     Control("CE-01", "Certificats conformes à l'inventaire", (), _sound),
     Control("CE-02", "Clés P-256 et SHA-256", (), _algorithms),
@@ -138,4 +158,5 @@ CONTROLS = (
     Control("CE-05", "Une autorité par plan", (), _planes),
     Control("CE-06", "Numéros de série uniques", ("RFC 5280, 4.1.2.2",), _serials),
     Control("CE-07", "Aucun certificat ne vaut connexion à etcd", (), _no_login),
+    Control("CE-08", "L'autorité du site ne vaut que pour les entrées", (), _site),
 )

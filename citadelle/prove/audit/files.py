@@ -27,7 +27,7 @@ from citadelle.model.credentials import LENT, held_by
 from citadelle.model.inventory import certificates
 from citadelle.model.located import Located
 from citadelle.model.roles import Container, reader
-from citadelle.model.topology import Topology
+from citadelle.pki.site import folder
 from citadelle.prove.audit.reads import once
 
 DIRECTORY_MODE = 0o500
@@ -204,9 +204,15 @@ def keys_of(home: Home) -> dict[bytes, str]:
     return {public_key(path.read_bytes()): f"{path.parent.name}/{path.stem}" for path in paths}
 
 
-def owners(topology: Topology) -> dict[str, str]:
-    """Return the container that each certificate, as ``plane/name``, is for."""
-    return {f"{c.plane}/{c.name}": c.container for c in certificates(topology)}
+def owners(cluster: Cluster) -> dict[str, str]:
+    """Return the container that each key in service, as ``plane/name``, is for."""
+    found = {}
+    for spec in certificates(cluster.topology):
+        key = site.key if (site := folder.shown(cluster.home, spec)) else None
+        found[f"{key.parent.name}/{key.stem}" if key else f"{spec.plane}/{spec.name}"] = (
+            spec.container
+        )
+    return found
 
 
 def strange_keys(found: Delivered, keys: dict[bytes, str], owners: dict[str, str]) -> Iterator[str]:

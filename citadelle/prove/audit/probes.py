@@ -15,6 +15,7 @@ from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Demand, Door, Place, Protocol
 from citadelle.model.topology import Topology
+from citadelle.pki import trust_file
 from citadelle.prove.audit.reads import inside, once
 
 # A refusal comes in milliseconds.
@@ -128,7 +129,9 @@ def tls_command(cluster: Cluster, entrance: Entrance, option: str, shown: Shown 
     pki = cluster.home.pki.relative_to(cluster.home.path)
     words = [f"openssl s_client -connect {place.host}:{place.port} -servername {place.node}"]
     words += ["-starttls postgres"] if door.protocol is Protocol.POSTGRES else []
-    words += [option, f"-CAfile {pki}/{door.server_plane}/ca.crt"]
+    trusted = trust_file(cluster.home, door.server_plane).relative_to(cluster.home.path)
+    words += [option, f"-CAfile {trusted}"]
+    words += ["-partial_chain"] if trusted.stem != "ca" else []
     if shown:
         stem = pki.joinpath(*shown)
         words.append(f"-cert {stem}.crt -key {stem}.key")

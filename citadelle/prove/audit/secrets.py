@@ -183,7 +183,7 @@ def _contents(cluster: Cluster) -> Finding:
 
 
 def _leaf_keys(cluster: Cluster) -> Finding:
-    owners = files.owners(cluster.topology)
+    owners = files.owners(cluster)
     faults = files.strange_keys(files.delivered(cluster), files.keys_of(cluster.home), owners)
     good = f"{len(owners)} clés privées, chacune dans le volume de son seul conteneur"
     return judged(faults, good, _volumes(cluster))

@@ -12,10 +12,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Demand, Door, Protocol
-from citadelle.model.inventory import PLANES
+from citadelle.model.inventory import certificates
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
-from citadelle.pki.store import certificates
+from citadelle.pki import chains
+from citadelle.pki.site import folder
 from citadelle.prove.audit import probes
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.probes import Entrance, Shown
@@ -137,9 +138,9 @@ def _taken(contexts: dict[Entrance, ssl.SSLContext], reasons: str) -> Iterator[s
 
 def _served(cluster: Cluster) -> Finding:
     inventory = {
-        (plane, name): certificate.public_bytes(Encoding.DER)
-        for plane in PLANES
-        for name, certificate in certificates(cluster.home, plane)
+        (spec.plane, spec.name): leaf.public_bytes(Encoding.DER)
+        for spec in certificates(cluster.topology)
+        for leaf in chains.parse(folder.delivered(cluster.home, spec)[0])[:1]
     }
 
     def faults() -> Iterator[str]:

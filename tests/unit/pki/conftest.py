@@ -8,7 +8,11 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.workspace import Home
+from citadelle.model.cluster import Cluster
+from tests.authority import Site
+from tests.unit import factory
 from tests.unit.pki_home import issue
+from tests.unit.site_lab import Lab
 
 
 @pytest.fixture(scope="session")
@@ -22,3 +26,16 @@ def home(issued: Home, tmp_path: Path) -> Home:
     """Return the same, that the test may spoil."""
     shutil.copytree(issued.path, tmp_path, dirs_exist_ok=True)
     return Home(tmp_path)
+
+
+@pytest.fixture(scope="session")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Site:
+    """A site's authority."""
+    return Site(tmp_path_factory.mktemp("site"))
+
+
+@pytest.fixture
+def lab(ready: Cluster, site: Site, tmp_path: Path) -> Lab:
+    """Return certificates that are valid today, for the test alone, and that authority."""
+    shutil.copytree(ready.home.path, tmp_path / "home")
+    return Lab(factory.cluster(Home(tmp_path / "home")), site)

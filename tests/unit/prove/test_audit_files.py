@@ -29,7 +29,7 @@ every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda reader: rea
 NEEDLES = secret_scan.of_settings(CLUSTER.settings)
 PG1 = next(reader for reader in READERS if reader.name == "pg1")
 FILE = File("patroni.yml", 0o400, 902, 902, directory=False, regular=True)
-OWNERS = files.owners(CLUSTER.topology)
+OWNERS = files.owners(CLUSTER)
 
 
 @pytest.fixture(scope="module")

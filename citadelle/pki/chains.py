@@ -1,0 +1,132 @@
+"""Certificates that another authority made: their formats, their chain, OpenSSL's verdict."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import re
+import ssl
+import tempfile
+import warnings
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, pkcs7
+
+from citadelle.pki import policy
+
+# A certificate, then those that signed it, up to a root.
+Chain = tuple[x509.Certificate, ...]
+Extension = TypeVar("Extension", bound=x509.ExtensionType)
+
+# Windows labels a PKCS #7 file CERTIFICATE too: what a block holds is told by its content.
+BLOCK = re.compile(
+    rb"-----BEGIN (?:X509 )?(?:CERTIFICATE|PKCS7|CMS)-----(.*?)-----END ", flags=re.DOTALL
+)
+NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not name
+# Of the same header, X509_V_ERR_…; other verdicts stay in OpenSSL's words.
+VERDICTS = {
+    25: "une autorité de la chaîne ne peut pas en signer d'autres (pathlen)",
+    26: "un usage (EKU, keyUsage) de la chaîne exclut un serveur TLS",
+    47: "un nom est hors de ceux que permet la chaîne (nameConstraints)",
+    48: "un nom est exclu par la chaîne (nameConstraints)",
+    79: "un signataire de la chaîne n'est pas une autorité",
+}
+
+
+def parse(data: bytes) -> list[x509.Certificate]:
+    """Return the certificates of a PEM, DER or PKCS #7 file; ValueError when it has none."""
+    blocks = [base64.b64decode(block) for block in BLOCK.findall(data)] or [data]
+    try:
+        found = [certificate for block in blocks for certificate in _der(block)]
+        for one in found:  # decoded when asked for: here, a failure has a place to go
+            _ = one.subject, one.issuer, one.extensions, one.public_key()
+    except (TypeError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.InvalidVersion) as error:
+        raise ValueError(str(error)) from error
+    return found
+
+
+def _der(block: bytes) -> list[x509.Certificate]:
+    with contextlib.suppress(ValueError):
+        return [x509.load_der_x509_certificate(block)]
+    with warnings.catch_warnings(action="ignore"):  # that a set is not sorted, as is common
+        return pkcs7.load_der_pkcs7_certificates(block)
+
+
+def pem(certificates: Iterable[x509.Certificate]) -> bytes:
+    """Return them as one file."""
+    return b"".join(one.public_bytes(Encoding.PEM) for one in certificates)
+
+
+def key_digest(key: CertificatePublicKeyTypes) -> str:
+    """Return what names a public key."""
+    der = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(der).hexdigest()[:16]
+
+
+def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+    """Return one of its extensions, if it has it."""
+    return next((e.value for e in certificate.extensions if isinstance(e.value, kind)), None)
+
+
+def is_authority(certificate: x509.Certificate) -> bool:
+    """Tell whether it may sign certificates."""
+    constraints = extension(certificate, x509.BasicConstraints)
+    return bool(constraints and constraints.ca)
+
+
+def is_root(certificate: x509.Certificate) -> bool:
+    """Tell whether it names itself as its signer; nobody checks a root's own signature."""
+    own = extension(certificate, x509.SubjectKeyIdentifier)
+    signer = extension(certificate, x509.AuthorityKeyIdentifier)
+    other_key = own and signer and signer.key_identifier not in (None, own.digest)
+    return certificate.subject == certificate.issuer and not other_key
+
+
+def build(chain: Chain, pool: Sequence[x509.Certificate]) -> Chain:
+    """Return the chain continued up to a root, else as far as the pool goes.
+
+    Of several certificates of one signer, the one that lasts longest is tried first.
+    """
+    if is_root(chain[-1]):
+        return chain
+    signers = [one for one in pool if one not in chain and policy.is_issued_by(chain[-1], one)]
+    signers.sort(key=lambda one: one.not_valid_after_utc, reverse=True)
+    tries = [build((*chain, signer), pool) for signer in signers]
+    return next((one for one in tries if is_root(one[-1])), max(tries, key=len, default=chain))
+
+
+def refusal(chain: Chain, key: Path, trusted: Sequence[x509.Certificate], flags: int = 0) -> str:
+    """Return, in French, why a client with these authorities refuses such a server, dates aside.
+
+    A handshake in memory, by the library that libpq and PgBouncer use; empty when it succeeds.
+    """
+    server, client = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+    client.check_hostname = False
+    client.verify_flags |= ssl.VerifyFlags(flags | NO_CHECK_TIME)
+    try:
+        client.load_verify_locations(cadata=pem(trusted).decode())
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(pem(chain[:-1]))
+            file.flush()
+            server.load_cert_chain(file.name, key)
+        _handshake(server, client)
+    except ssl.SSLCertVerificationError as error:
+        return VERDICTS.get(error.verify_code, f"OpenSSL le refuse ({error.verify_message})")
+    except ssl.SSLError as error:
+        return f"OpenSSL le refuse ({error.reason})"
+    return ""
+
+
+def _handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    asking, answering = client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)
+    for side in (asking, answering) * 2:  # twice, should the server ask for another key share
+        with contextlib.suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    asking.do_handshake()

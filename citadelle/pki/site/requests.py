@@ -1,0 +1,88 @@
+"""Signing requests (PKCS #10) for the site's authority; their keys never leave ``build/pki``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import NameOID
+
+from citadelle import pki
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.model.cluster import Cluster
+from citadelle.pki import policy, store
+from citadelle.pki.site.folder import Folder, entrances
+from citadelle.pki.store import AUTHORITY, NEXT
+
+
+def write(
+    cluster: Cluster, planes: Sequence[str], target: Path, subject: str = "", *, leaves: bool
+) -> list[Path]:
+    """Write one request for each plane's authority, or for each entrance; return the files.
+
+    Asked again before the answer came, a request keeps its key: the one that was sent still holds.
+    """
+    start = _start(subject)
+    pki.require_own(cluster)
+    written = []
+    for plane in planes:
+        folder = Folder(cluster.home, plane)
+        for name, request in (_leaves if leaves else _intermediate)(cluster, folder, start):
+            written.append(target / f"{plane}-{name}.csr")
+            files.replace(written[-1], request.public_bytes(Encoding.PEM))
+    return written
+
+
+def common_name(cluster: Cluster, name: str) -> str:
+    """Return an entrance's CN: every cluster has a `pg1`, and components tell theirs by this."""
+    return f"{name}.{pki.fingerprint(cluster.home)}"
+
+
+def _start(subject: str) -> x509.Name:
+    try:
+        name = x509.Name.from_rfc4514_string(subject)
+    except ValueError:
+        name = None
+    if name is None or name.get_attributes_for_oid(NameOID.COMMON_NAME):
+        raise CitadelleError(
+            f"--subject {subject} : attendu, sans CN ni espace après les virgules, par exemple "
+            "« OU=DSI,O=CHU Exemple,C=FR »."
+        )
+    return name
+
+
+def _intermediate(
+    cluster: Cluster, folder: Folder, start: x509.Name
+) -> Iterator[tuple[str, x509.CertificateSigningRequest]]:
+    """The announced authority's if there is one: it cannot issue before the site has signed it."""
+    pairs = (store.read(cluster.home, folder.plane, name).pair for name in (NEXT, AUTHORITY))
+    own = next(pair for pair in pairs if pair)
+    subject = x509.Name([*start.rdns, *own.certificate.subject.rdns])
+    yield "intermediaire", _request(subject, own.key, policy.authority_extensions())
+
+
+def _leaves(
+    cluster: Cluster, folder: Folder, start: x509.Name
+) -> Iterator[tuple[str, x509.CertificateSigningRequest]]:
+    folder.path.mkdir(mode=0o700, exist_ok=True)
+    for spec in entrances(cluster.topology, folder.plane):
+        path = folder.key(spec.name)
+        if not path.exists():
+            files.replace(path, store.key_pem(ec.generate_private_key(policy.CURVE())), 0o600)
+        own = x509.NameAttribute(NameOID.COMMON_NAME, common_name(cluster, spec.name))
+        subject = x509.Name([*start.rdns, x509.RelativeDistinguishedName([own])])
+        yield spec.name, _request(subject, store.private_key(path), policy.leaf_extensions(spec))
+
+
+def _request(
+    subject: x509.Name, key: ec.EllipticCurvePrivateKey, extensions: policy.Extensions
+) -> x509.CertificateSigningRequest:
+    builder = x509.CertificateSigningRequestBuilder().subject_name(subject)
+    for value, critical in extensions:
+        builder = builder.add_extension(value, critical=critical)
+    return builder.sign(key, hashes.SHA256())

@@ -1,0 +1,187 @@
+"""The site's certificates in service: links hold, no other of the site's enters, none is lost."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+import ssl
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from citadelle import pki
+from citadelle.backup import vault
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.deploy import delivery
+from citadelle.pki import overlap
+from citadelle.pki.site import imports, service
+from citadelle.pki.site.folder import PLANES, Folder
+from citadelle.prove.audit import certificates
+from tests.unit import factory
+from tests.unit.site_lab import Lab
+
+# Whether leaves are asked for, and what the site wants in the subject.
+WAYS = {"intermediate": (False, ""), "renamed": (False, "O=CHU,C=FR"), "leaves": (True, "")}
+ways = pytest.mark.parametrize(("leaves", "subject"), WAYS.values(), ids=WAYS)
+
+
+def steps(lab: Lab) -> list[tuple[bytes, bytes]]:
+    """Return each state that `invoke up` would deliver from now on."""
+    found = [lab.inside()]
+    while service.advance(lab.cluster):
+        found.append(lab.inside())
+    return found
+
+
+def assert_links_hold(lab: Lab, states: list[tuple[bytes, bytes]]) -> None:
+    """During a roll, containers with one state's files talk to those with the next one's."""
+    for pair in itertools.pairwise(states):
+        for (server, _), (_, trusted) in itertools.product(pair, pair):
+            assert lab.refusal(server, trusted, "haproxy") == ""
+
+
+@ways
+def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject: str) -> None:
+    """Adopted, renewed with one more name, left: at the end, containers have what they had."""
+    states, before = [lab.inside()], delivery.digests(lab.cluster)
+    for more in ("", "pg.chu.example"):
+        lab.cluster = factory.cluster(lab.cluster.home, SERVER_EXTRA_NAMES=more)
+        pki.ensure(lab.cluster)
+        imports.run(lab.cluster, lab.site.answer(lab.ask(leaves=leaves, subject=subject)))
+        states += steps(lab)
+        assert set(lab.site_refusals()) == {""}
+        assert [c.identifier for c in certificates.CONTROLS if not c.check(lab.cluster).ok] == []
+    lab.cluster = factory.cluster(lab.cluster.home)
+    pki.ensure(lab.cluster)
+    for plane in PLANES:
+        service.want(lab.cluster, Folder(lab.cluster.home, plane), {})
+
+    assert_links_hold(lab, states + steps(lab))
+    assert "" not in lab.site_refusals()
+    assert delivery.digests(lab.cluster) == before
+
+
+def test_intermediate_restarts_nothing_and_keeps_former_clients(lab: Lab) -> None:
+    """They still have Citadelle's authority alone."""
+    before, authority = delivery.digests(lab.cluster), lab.inside()[1]
+    lab.adopt(leaves=False)
+
+    assert delivery.digests(lab.cluster) == before
+    assert lab.refusal(lab.server("pg1"), authority, "localhost") == ""
+
+
+def test_renewed_leaves_are_delivered_at_once(lab: Lab) -> None:
+    """Expired ones could not wait for a healthy cluster."""
+    lab.adopt(leaves=True)
+    server, trusted = lab.inside()
+    imports.run(lab.cluster, lab.site.answer(lab.ask(leaves=True))[1:-1])
+
+    assert lab.inside()[0] != server
+    assert lab.inside()[1] == trusted
+
+
+@ways
+@pytest.mark.parametrize("flags", [0, ssl.VERIFY_X509_PARTIAL_CHAIN])
+def test_another_machine_of_the_site_is_no_node(
+    lab: Lab, leaves: bool, subject: str, flags: int
+) -> None:
+    """Even with a node's names, as another cluster has them; nor is a load balancer PostgreSQL."""
+    before = {name: lab.files(name)["tls/ca-admin.crt"] for name in ("haproxy1", "pg1-metrics")}
+    lab.adopt(leaves=leaves, subject=subject)
+    certificate, key = lab.site.other_server("/CN=pg1", "DNS:pg1,DNS:haproxy,DNS:haproxy1")
+    other = b"".join(path.read_bytes() for path in (certificate, lab.site.issuer, key))
+    trusted, page = lab.inside()[1], lab.server("haproxy1", "admin-server")
+    watch = lab.files("watch1")["tls/ca-admin.crt"]
+
+    assert lab.refusal(other, lab.site.root.read_bytes(), "haproxy") == ""
+    assert lab.refusal(other, trusted, "haproxy", flags) != ""
+    assert lab.refusal(other, watch, "haproxy1", flags) != ""
+    assert lab.refusal(page, trusted, "haproxy1", flags) != ""
+    assert lab.refusal(page, watch, "haproxy1", ssl.VERIFY_X509_PARTIAL_CHAIN) == ""
+    assert {name: lab.files(name)["tls/ca-admin.crt"] for name in before} == before
+
+
+@ways
+def test_renewals_and_rotations_keep_the_site(lab: Lab, leaves: bool, subject: str) -> None:
+    """A new authority does not issue before the site has signed it too."""
+    lab.adopt(leaves=leaves, subject=subject)
+    states = [lab.inside()]
+    pki.renew(lab.cluster)
+    assert (lab.inside() == states[0]) is leaves
+    overlap.announce(lab.cluster, "server")
+    states += steps(lab)
+    if not leaves:
+        with pytest.raises(CitadelleError, match="le site n'a pas signé"):
+            overlap.hand_over(lab.cluster, "server")
+        lab.adopt(leaves=False, subject=subject)
+        states += steps(lab)
+    for step in (overlap.hand_over, overlap.retire):
+        step(lab.cluster, "server")
+        states += steps(lab)
+
+    assert_links_hold(lab, states)
+    assert set(lab.site_refusals()) == {""}
+    assert pki.problems(lab.cluster, 30) == []
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+def test_end_is_told_and_nothing_is_overwritten(lab: Lab, leaves: bool) -> None:
+    """An intermediate that has ended does not stop the renewal of the other planes."""
+    lab.adopt(leaves=leaves)
+    wanted = Folder(lab.cluster.home, "server").file("wanted")
+    before, end = wanted.read_bytes(), datetime.now(UTC) + timedelta(days=365)
+
+    assert pki.ageing(lab.cluster) == []
+    assert "certs.request" in pki.ageing(lab.cluster, end - timedelta(days=29))[0]
+    assert b"plane: site-server" in lab.files("watch1")["certificats.yml"]
+    assert pki.ends(lab.cluster)["site-server"] == pytest.approx(end.timestamp(), abs=3600)
+    pki.ensure(lab.cluster, later := end + timedelta(days=1))
+    assert wanted.read_bytes() == before
+    if leaves:
+        with pytest.raises(CitadelleError, match="a expiré"):
+            pki.require(lab.cluster, later)
+    else:
+        pki.require(lab.cluster, later)
+
+
+def test_new_name_that_the_site_has_not_signed_is_not_delivered(lab: Lab) -> None:
+    """Its clients would be refused."""
+    lab.adopt(leaves=True)
+    cluster = factory.cluster(lab.cluster.home, SERVER_EXTRA_NAMES="pg.chu.example")
+    pki.ensure(cluster)
+
+    with pytest.raises(CitadelleError, match=r"manque les noms \(SAN\) pg\.chu\.example"):
+        pki.require(cluster)
+
+
+def test_certificate_put_by_hand_stays(lab: Lab) -> None:
+    """Each command that would have written over it says what to do instead."""
+    own, made = lab.cluster.home.pki / "server", lab.site.other_server("/CN=pg1", "DNS:pg1")
+    put = [Path(shutil.copy(one, own / f"pg1{one.suffix}")) for one in made]
+
+    assert pki.ensure(lab.cluster) == []
+    assert "pg1.crt vient d'une autre autorité" in pki.ageing(lab.cluster)[0]
+    for command in (pki.renew, pki.require, lambda c: overlap.announce(c, "server")):
+        with pytest.raises(CitadelleError, match=r"certs\.request"):
+            command(lab.cluster)
+    assert [one.read_bytes() for one in put] == [one.read_bytes() for one in made]
+
+
+def test_root_added_by_hand_fails_the_audit(lab: Lab) -> None:
+    """Components would take any machine of the site."""
+    with (lab.cluster.home.pki / "server/ca.crt").open("ab") as file:
+        file.write(lab.site.root.read_bytes())
+
+    assert [c.identifier for c in certificates.CONTROLS if not c.check(lab.cluster).ok] == ["CE-08"]
+
+
+def test_vault_brings_it_to_another_workstation(lab: Lab, tmp_path: Path) -> None:
+    """It delivers the same bytes from there."""
+    lab.adopt(leaves=True)
+    vault.export(lab.cluster.home, "une phrase assez longue", tmp_path / "coffre")
+    vault.restore(there := Home(tmp_path / "poste"), "une phrase assez longue", tmp_path / "coffre")
+
+    assert Lab(factory.cluster(there), lab.site).inside() == lab.inside()
+    assert pki.problems(factory.cluster(there), 30) == []

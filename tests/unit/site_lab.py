@@ -1,0 +1,86 @@
+"""A cluster's files, a site that signs for it, and handshakes with what would be delivered."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+
+from citadelle.deploy import delivery
+from citadelle.model.cluster import Cluster
+from citadelle.pki.site import imports, requests, service
+from citadelle.pki.site.folder import PLANES
+from tests.authority import Site
+
+# Each entrance's container, its file, and a name under which clients reach it.
+ENTRANCES = (
+    ("pg1", "pg-server", "localhost"),
+    ("pg3", "pg-server", "127.0.0.1"),
+    ("pgbouncer2", "pgbouncer-server", "localhost"),
+    ("haproxy1", "admin-server", "localhost"),
+    ("watch1", "admin-server", "127.0.0.1"),
+)
+
+
+@dataclass
+class Lab:
+    """Both, and what tests do with them."""
+
+    cluster: Cluster
+    site: Site
+
+    def ask(self, *, leaves: bool, subject: str = "", planes=PLANES) -> Path:
+        """Write the requests, alone in their folder."""
+        target = self.cluster.home.build / "demandes"
+        shutil.rmtree(target, ignore_errors=True)
+        requests.write(self.cluster, planes, target, subject, leaves=leaves)
+        return target
+
+    def adopt(self, *, leaves: bool, subject: str = "") -> None:
+        """Ask, sign, import, and take every step."""
+        imports.run(self.cluster, self.site.answer(self.ask(leaves=leaves, subject=subject)))
+        self.settle()
+
+    def settle(self) -> int:
+        """Take the steps as `invoke up` does; return how many there were."""
+        return sum(1 for _ in iter(lambda: service.advance(self.cluster), False))
+
+    def files(self, name: str) -> dict[str, bytes]:
+        """Return what a container would be given."""
+        (container,) = (c for c in self.cluster.topology.containers if c.name == name)
+        return delivery.files(self.cluster, container)
+
+    def server(self, name: str, file: str = "pg-server") -> bytes:
+        """Return a container's chain and key."""
+        found = self.files(name)
+        return b"".join(found.get(f"tls/{file}.{end}", b"") for end in ("crt", "key", "pem"))
+
+    def refusal(self, server: bytes, trusted: bytes, name: str, flags: int = 0) -> str:
+        """Return why a client with verify-full refuses a server; empty when it does not."""
+        path = self.cluster.home.path / "server.pem"
+        path.write_bytes(server)
+        serving, asking = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+        serving.load_cert_chain(path)
+        asking.load_verify_locations(cadata=trusted.decode())
+        asking.verify_flags |= flags
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client = asking.wrap_bio(back, there, server_hostname=name)
+        try:
+            for side in (client, serving.wrap_bio(there, back, server_side=True)):
+                with contextlib.suppress(ssl.SSLWantReadError):
+                    side.do_handshake()
+            client.do_handshake()
+        except ssl.SSLCertVerificationError as error:
+            return error.verify_message
+        return ""
+
+    def site_refusals(self) -> list[str]:
+        """Return, for each entrance, what a client that has the site's root alone says."""
+        root = self.site.root.read_bytes()
+        return [self.refusal(self.server(c, file), root, name) for c, file, name in ENTRANCES]
+
+    def inside(self) -> tuple[bytes, bytes]:
+        """Return what PostgreSQL shows, and what a pooler trusts."""
+        return self.server("pg1"), self.files("pgbouncer1")["tls/ca-server.crt"]

@@ -38,6 +38,7 @@ from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
 from citadelle.observe.status import Status
+from citadelle.pki.site import service
 
 # A start, the changes, and what only their reload shows to need a restart; then it is stuck.
 ROUNDS = 5
@@ -149,7 +150,10 @@ def run(
     if new_directory and not scope.node:
         with roll.steps.step("Annuaire joint depuis chaque PostgreSQL"):
             directory.confirm(cluster, found)
-    return _finish(roll, found)
+    seen = _finish(roll, found)
+    if not (found.actions or scope.node) and service.advance(cluster):
+        return run(roll, approve=approve, strays=strays)
+    return seen
 
 
 def _finish(roll: Roll, found: Plan) -> Status | None:

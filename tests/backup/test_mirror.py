@@ -79,7 +79,8 @@ def doubled(arena: Cluster, house: Path) -> Iterator[Cluster]:
         images.name(arena.topology, "mirror"), network="host", user=0, options=options
     )
     keys = [f"--key=/house/{kind}" for kind in HOST_KEYS]
-    keys += ["--authorized-keys=/house/authorized_keys"]
+    # Tests write in its folder too: it must not answer from its cache.
+    keys += ["--authorized-keys=/house/authorized_keys", "--dir-cache-time=0s"]
     server.run("rclone", "serve", "sftp", "/house", f"--addr={address}:{PORT}", *keys)
     change_env(arena.home, BACKUP_COPY_ADDRESS=address, BACKUP_COPY_PORT=str(PORT))
     _up(arena)

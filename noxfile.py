@@ -34,6 +34,7 @@ def lint(session: nox.Session) -> None:
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
     scripts = ["bootstrap", ".ci/run", "docker/tools/citadelle-etcdctl"]
     scripts += ["docker/backup/pgbackrest-push", "docker/pgbouncer/start"]
+    scripts += ["docker/vip/start"]
     scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay")]
     scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
     scripts += ["docker/monitor/fetch-wal", "docker/monitor/delta-restore"]

@@ -67,6 +67,17 @@ COPY log/keep /usr/local/sbin/
 COPY backup/mirror.py backup/object_lock.py backup/repository_files.py backup/archives.py backup/wal_index.py /usr/local/lib/citadelle/
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
+# keepalived, where .env names a virtual address.
+FROM pod AS vip
+ARG UID_VIP
+# The folder: the mode of the tmpfs there after a restart.
+RUN apt-get update && apt-get install -y keepalived && rm -rf /var/lib/apt/lists/* \
+ && groupadd -g ${UID_VIP} vip && useradd -r -u ${UID_VIP} -g vip -d /nonexistent vip \
+ && install -d -m 0700 -o vip -g vip /run/keepalived
+COPY vip/start /usr/local/sbin/
+COPY vip/health.py vip/holder.py /usr/local/lib/citadelle/
+ENTRYPOINT ["/usr/local/sbin/start"]
+
 # Where trixie's own is too old: forky.pref names the packages, all else stays trixie's. The check of
 # the Release file's date is off for that one suite (a mirror may lag); its signature is not, and a
 # mirror that lags, or replays an old state, by more than a package's minimum is refused.

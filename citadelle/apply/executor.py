@@ -18,8 +18,10 @@ from citadelle.apply import (
     plan,
     planning,
     reload,
+    removal,
     rollout,
     switchover,
+    vip,
 )
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.node_restart import Roll
@@ -171,6 +173,8 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         collations.ensure(collations.on_primary(cluster), steps)
     if health.better_etcd_leader:
         etcd_leader.keep_apart(cluster, steps)
+    if not left:
+        vip.wait(cluster, steps)
     return state.result() if len(steps.durations) == done else None
 
 
@@ -339,6 +343,7 @@ def _act(roll: Roll, batch: Sequence[Action]) -> None:
             lifecycle.share_configuration(cluster)
             reload.wait_shared(cluster)
         elif action.kind is Kind.REMOVE:
+            removal.release_address([cluster.topology.container(action.target)])
             engine.docker("rm", "--force", cluster.topology.container(action.target))
         else:
             lifecycle.start_alone(cluster, action.containers)

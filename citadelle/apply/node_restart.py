@@ -223,6 +223,9 @@ def _balancer(roll: Roll, action: Action) -> None:
         _renew(roll, action, [node])
         _wait_settled(roll, balancers, leader, held)
     roll.note(held)
+    if beside := [name for name in action.containers if name != node]:
+        with roll.steps.step(f"{', '.join(beside)} : redémarrage"):
+            _renew(roll, action, beside)
 
 
 def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> None:

@@ -131,7 +131,9 @@ def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
     topology = desired.topology
     for name in observed.containers:
         if name not in topology.container_names and name.partition("-")[0] in topology.nodes:
-            yield Action(Kind.REMOVE, name, "conteneur qui n'est plus décrit", containers=(name,))
+            effect = rollout.VIP_GONE if name.endswith("-vip") else "rien"
+            reason = "conteneur qui n'est plus décrit"
+            yield Action(Kind.REMOVE, name, reason, effect, containers=(name,))
     for name in observed.health.new_containers:
         yield Action(Kind.ADD, name, "nouveau conteneur", containers=(name,))
 

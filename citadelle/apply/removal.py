@@ -46,6 +46,13 @@ def down(cluster: Cluster) -> None:
             engine.docker("network", "rm", *unused)
 
 
+def release_address(names: Iterable[str]) -> None:
+    """Stop the keepalived among some containers: killed, it leaves its rules on the machine."""
+    if found := [name for name in names if name.endswith("-vip")]:
+        with suppress(CitadelleError):  # removing it says what is wrong
+            engine.docker("stop", *found, seconds=compose.SECONDS)
+
+
 def _batches(names: Sequence[str]) -> list[list[str]]:
     """Return the containers that may end together; those that hold a pod's network come last.
 
@@ -76,6 +83,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
     kinds = (("container", ("--force",)), ("network", ()), ("volume", ("--force",)))
     for kind, options in kinds:
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
+        release_address(known if kind == "container" else ())
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
             with suppress(CitadelleError):
                 engine.docker(kind, "rm", *options, *batch, seconds=compose.SECONDS)

@@ -22,6 +22,8 @@ from citadelle.observe.status import Status
 
 POOLED_WAIT = "les clients du pooler attendent, sans erreur"
 WRITERS_CUT = f"{POOLED_WAIT} ; les sessions directes du primaire sont coupées"
+VIP_MOVES = "si sa machine porte l'adresse virtuelle, les sessions qui y passent sont coupées"
+VIP_GONE = "sa machine ne sert plus l'adresse virtuelle"
 # By kind of node, when what serves restarts.
 EFFECTS = {
     "etcd": "rien",
@@ -90,6 +92,13 @@ def order(seen: Status) -> list[str]:
 def serving(topology: Topology, node: str) -> set[str]:
     """Return the containers of a node that clients go through; the others stand beside them."""
     return {node, f"{node}-net", f"{node}-gw"} & {*topology.services(node)}
+
+
+def _may_move_vip(topology: Topology, node: str, names: tuple[str, ...]) -> bool:
+    """Tell whether keepalived, or what it checks, is among these containers of a node."""
+    beside = topology.machine(node) in map(topology.machine, topology.vip_nodes)
+    checked = node in (*topology.haproxy, *topology.pgbouncer)
+    return beside and checked and bool({*names} - {f"{node}-metrics"})
 
 
 def outdated(desired: Desired, observed: Observed) -> dict[str, str]:
@@ -178,11 +187,14 @@ def _restart(
     images = filter(None, (new_image(desired, observed, name) for name in replaced))
     serves = bool(serving(topology, node) & {*names})
     alone = serves and kind in ALONE and len(topology.of(kind)) == 1
+    effect = (ALONE if alone else EFFECTS)[kind] if serves or kind == "backup" else "rien"
+    if _may_move_vip(topology, node, names):
+        effect = f"{effect} ; {VIP_MOVES}" if serves else VIP_MOVES
     yield Action(
         Kind.REPLACE if replaced else Kind.RESTART,
         node,
         ", ".join(dict.fromkeys(reasons)) or "demandé",
-        (ALONE if alone else EFFECTS)[kind] if serves or kind == "backup" else "rien",
+        effect,
         tuple(dict.fromkeys((*changes, *causes, *images))),
         names,
         outage=alone,

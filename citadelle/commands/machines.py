@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import current_cluster, operator
 from citadelle.machines import fitness, matrix, prepare
-from citadelle.model.firewall import entrances
+from citadelle.model.firewall import VIRTUAL, with_vip
 
 FIREWALLS = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
 
@@ -54,13 +54,14 @@ def flows(_c: Context, form: str = "") -> None:
     Exemple : invoke flows --form csv > flux.csv
     """
     with operator():
-        found = entrances(current_cluster().topology)
+        found = with_vip(current_cluster().topology)
         if not form:
             console.print(matrix.grid(found))
         elif form == "csv":
             sys.stdout.write(matrix.sheet(found))
         elif form in FIREWALLS:
-            for _, rows in groupby(found, key=lambda entrance: entrance.machine):
+            real = (entrance for entrance in found if entrance.machine.name != VIRTUAL)
+            for _, rows in groupby(real, key=lambda entrance: entrance.machine):
                 sys.stdout.write(FIREWALLS[form]([*rows]))
         else:
             raise CitadelleError(f"« {form} » : attendu csv, {', '.join(FIREWALLS)}.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import nat, pools, tuning
+from citadelle.model import nat, pools, tuning, vip
 from citadelle.model.doors import DOORS, Door
 from citadelle.model.flows import FLOWS
 from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
@@ -267,6 +267,7 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.PGBOUNCER: _pgbouncer,
     Role.HOLDER: _holder,
     Role.GUARD: _guard,
+    Role.VIP: lambda topology, container: vip.given(topology, container.node),
     Role.LOG: _nothing,
     Role.AGENT: _backup,
     Role.BACKUP: _backup,

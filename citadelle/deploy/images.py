@@ -20,7 +20,10 @@ from citadelle.model.topology import Topology
 
 # The major version that Debian has; these images are others for another one, or more extensions.
 DEBIAN_MAJOR, WITH_POSTGRESQL = "17", ("pg", "tools")
-STAGES = ("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "watch", "tools")
+STAGES = (
+    *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
+    "tools",
+)
 SOURCES = ROOT / "docker"
 LOCK = SOURCES / "patroni" / "requirements.lock"
 # dnf: an image apart (citadelle/airgap/dnf.py).

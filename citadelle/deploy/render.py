@@ -45,6 +45,11 @@ TEMPLATES = {
     },
     Role.HOLDER: {"nftables.conf": "pod/nftables.conf.j2"},
     Role.GUARD: {"nftables.conf": "pgbouncer/nftables.conf.j2"},
+    Role.VIP: {
+        "keepalived.conf": "keepalived/keepalived.conf.j2",
+        "nftables.conf": "keepalived/nftables.conf.j2",
+        "vip.ini": "keepalived/vip.ini.j2",
+    },
     Role.LOG: {"log.ini": "log/log.ini.j2"},
     Role.AGENT: {
         "pgbackrest.conf": "backup/agent.conf.j2",

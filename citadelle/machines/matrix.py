@@ -15,13 +15,17 @@ ANYBODY = "applications"
 COLUMNS = ("Machine", "Adresse", "Port TCP", "Depuis", "Pour", "Chiffrement")
 
 
+def _port(entrance: Entrance) -> str:
+    return f"VRRP (IP {entrance.port})" if entrance.vrrp else str(entrance.port)
+
+
 def grid(entrances: Iterable[Entrance]) -> Table:
     """Return the table that an operator reads."""
     columns = ("Machine", "Port TCP", "Depuis", "Pour", "Chiffrement")
     found = table("Ce qui entre, et d'où", *columns, numbers=("Port TCP",))
     for e in entrances:
         sources = ", ".join(machine.name for machine in e.sources) or ANYBODY
-        found.add_row(e.machine.name, str(e.port), sources, e.target, e.encryption)
+        found.add_row(e.machine.name, _port(e), sources, e.target, e.encryption)
     return found
 
 
@@ -31,7 +35,7 @@ def sheet(entrances: Iterable[Entrance]) -> str:
     With semicolons: a spreadsheet of French settings expects them.
     """
     rows = [
-        (e.machine.name, e.machine.address, str(e.port), source, e.target, e.encryption)
+        (e.machine.name, e.machine.address, _port(e), source, e.target, e.encryption)
         for e in entrances
         for source in ([f"{m.name} ({m.address})" for m in e.sources] or [ANYBODY])
     ]
@@ -46,7 +50,8 @@ def nftables(entrances: Sequence[Entrance]) -> str:
     Before Docker turns published ports aside: the chains that hosts usually filter in, as those of
     ufw and firewalld, never see them (priority -300, raw).
     """
-    address, guarded = entrances[0].machine.address, [e for e in entrances if e.sources]
+    address = entrances[0].machine.address
+    guarded = [e for e in entrances if e.sources and not e.vrrp]
     lines = [
         f"ip daddr {address} tcp dport {e.port} "
         f"ip saddr {_set(source.address for source in e.sources)} accept"
@@ -54,8 +59,15 @@ def nftables(entrances: Sequence[Entrance]) -> str:
     ]
     lines.append(f"ip daddr {address} tcp dport {_set(str(e.port) for e in guarded)} drop")
     body = "\n".join(f"    {line}" for line in lines if guarded)
+    # VRRP is for the machine itself, and what one table accepts another may still drop.
+    own = "".join(
+        "# À ajouter à votre chaîne input, si elle filtre : "
+        f"ip protocol {e.port} ip saddr {_set(source.address for source in e.sources)} accept\n"
+        for e in entrances
+        if e.vrrp
+    )
     return (
-        f"# {entrances[0].machine.name}\n"
+        f"# {entrances[0].machine.name}\n{own}"
         "table inet citadelle_flux {}\ndelete table inet citadelle_flux\n"
         "table inet citadelle_flux {\n  chain entree {\n"
         f"    type filter hook prerouting priority -300; policy accept;\n{body}\n  }}\n}}\n"
@@ -67,6 +79,13 @@ def firewalld(entrances: Sequence[Entrance]) -> str:
     start = "firewall-cmd --permanent --direct --add-rule ipv4 raw PREROUTING"
     lines = [f"# {entrances[0].machine.name}"]
     for e in entrances:
+        if e.vrrp:  # for the machine itself: its zone does see it
+            lines += [
+                "firewall-cmd --permanent --add-rich-rule='rule family=ipv4 "
+                f"source address={source.address} protocol value={e.port} accept'"
+                for source in e.sources
+            ]
+            continue
         place = f"-d {e.machine.address} -p tcp --dport {e.port} -j"
         lines += [f"{start} 0 -s {source.address} {place} ACCEPT" for source in e.sources]
         lines += [f"{start} 1 {place} DROP"] if e.sources else []

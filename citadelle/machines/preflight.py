@@ -17,7 +17,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import compose
-from citadelle.machines import survey
+from citadelle.machines import survey, vip
 from citadelle.model import credentials
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Located, Machine
@@ -39,6 +39,7 @@ def check(cluster: Cluster) -> None:
         *_moved(cluster),
         *(one for machine in machines for one in foreign_objects(cluster, machine)),
         *_frozen(cluster),
+        *vip.refused(cluster),
         *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
         # `invoke machines.check` looks at the ports and the room of other machines.
         *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),

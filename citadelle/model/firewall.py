@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from citadelle.model import vip
 from citadelle.model.endpoints import PUBLISHED, inner
 from citadelle.model.flows import FLOWS, Flow
 from citadelle.model.located import Machine
@@ -16,6 +17,8 @@ from citadelle.model.topology import Topology
 
 # A published port may have another number than the one inside.
 SERVICES = {inner(service): service for service in PUBLISHED}
+# In the place of a machine's name; none has a space.
+VIRTUAL = "adresse virtuelle"
 # What the house's own servers receive, or give.
 HOUSE = {
     "SYSLOG_PORT": "journaux",
@@ -34,6 +37,8 @@ class Entrance:
     target: str
     sources: tuple[Machine, ...]
     encryption: str
+    # Not a port of TCP then, but VRRP's number among the protocols of IP.
+    vrrp: bool = False
 
 
 def entrances(topology: Topology) -> list[Entrance]:
@@ -44,6 +49,20 @@ def entrances(topology: Topology) -> list[Entrance]:
     # The collector is in another file: last.
     rows = sorted(found, key=lambda key: (not key[0].line, key[0].line, key[1]))
     return [_merged(found[key]) for key in rows]
+
+
+def with_vip(topology: Topology) -> list[Entrance]:
+    """Return `entrances`, and what the virtual address adds: VRRP, then its own ports."""
+    found, candidates = entrances(topology), [*map(topology.machine, topology.vip_nodes)]
+    for node, machine in zip(topology.vip_nodes, candidates, strict=True):
+        peers = tuple(other for other in candidates if other != machine)
+        last = max(number for number, one in enumerate(found) if one.machine == machine)
+        row = Entrance(machine, vip.VRRP, vip.container(node), peers, "aucun", vrrp=True)
+        found.insert(last + 1, row)
+    virtual = Machine(VIRTUAL, address=topology.vip)
+    served = vip.ports(topology) if candidates else {}
+    same = (one for one in found if one.port in served and one.machine == candidates[0])
+    return found + [replace(e, machine=virtual, target=served[e.port], sources=()) for e in same]
 
 
 def _merged(rows: Sequence[Entrance]) -> Entrance:

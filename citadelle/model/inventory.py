@@ -34,6 +34,7 @@ TRUSTED = {
     Role.MIRROR: (),
     Role.S3: (),
     Role.IMPORT: (),
+    Role.VIP: (),
     Role.COPY: (),
     Role.METRICS: ("server", "admin"),
     Role.DISK: ("admin",),
@@ -208,7 +209,7 @@ def _published(topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
     ips = ("127.0.0.1", *(name for name in extra if is_address(name)))
     if topology.several:
         found = (point.host for point in topology.endpoints)
-        return dns, tuple(dict.fromkeys((*ips, *found)))
+        return dns, tuple(dict.fromkeys((*ips, *found, *filter(None, [topology.vip]))))
     if topology.settings.bind_address not in (*ips, "0.0.0.0"):  # noqa: S104  # compared only
         ips = (*ips, topology.settings.bind_address)
     return dns, ips

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from ipaddress import AddressValueError, IPv4Address, IPv4Network
+from ipaddress import AddressValueError, IPv4Address, IPv4Interface, IPv4Network
 from typing import Any
 
 from citadelle.model.variables import Secret, kind, listed
@@ -89,6 +89,25 @@ def url_path() -> Any:  # noqa: ANN401  # a dataclass field
         return Secret(value)
 
     return kind("path", parse)
+
+
+def virtual_address() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a host's address with the mask of its network, possibly none."""
+
+    def parse(value: str) -> IPv4Interface | None:
+        if not value:
+            return None
+        try:
+            found = IPv4Interface(value)
+        except ValueError:
+            found = None
+        if found is None or "/" not in value:
+            raise ValueError(f"« {value} » : attendu une IPv4 et son masque (ex. 192.0.2.10/24)")
+        if found.ip in (found.network.network_address, found.network.broadcast_address):
+            raise ValueError(f"« {value} » n'est pas l'adresse d'un hôte de {found.network}")
+        return found
+
+    return kind("interface", parse)
 
 
 def subnet() -> Any:  # noqa: ANN401  # a dataclass field

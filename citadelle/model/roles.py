@@ -29,6 +29,8 @@ class Role(StrEnum):
     COPY = "copy"
     # The way to the PostgreSQL from which databases come.
     IMPORT = "import"
+    # keepalived, in the network of a machine that may hold the virtual address.
+    VIP = "vip"
     # Who measures a pod for Prometheus (of the repository, its disk alone); Prometheus with its
     # page; who sends its alerts (Alertmanager).
     METRICS = "metrics"
@@ -47,6 +49,7 @@ UID = {
     Role.HAPROXY: 903,
     Role.PGBOUNCER: 904,
     Role.TOOLS: 905,
+    Role.VIP: 908,
     # The files are PostgreSQL's.
     **dict.fromkeys((Role.LOG, Role.COPY), 902),
     # In PostgreSQL's group, which reads its data.

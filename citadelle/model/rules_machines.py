@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from ipaddress import IPv4Address
 
 from citadelle.model.flows import published
 from citadelle.model.places import KINDS, TITLES, kind_of, refusal
@@ -13,6 +14,28 @@ def refused(topology: Topology) -> Iterator[str]:
     """Yield, in French, each contradiction, with its line and its reason."""
     yield from _machines_are_apart(topology)
     yield from _ports_are_distinct(topology)
+
+
+def virtual_address(topology: Topology) -> Iterator[str]:
+    """Yield why no two machines could pass VIRTUAL_ADDRESS to each other."""
+    if (wanted := topology.settings.virtual_address) is None:
+        return
+    start = f".env : VIRTUAL_ADDRESS = {wanted}"
+    known = {machine.address: machine.name for machine in topology.machines if machine.address}
+    if not topology.several:
+        yield f"{start} demande plusieurs machines (docs/machines.md) ; sur une seule, BIND_ADDRESS"
+    elif topology.vip in known:
+        yield f"{start} est l'adresse de {known[topology.vip]} : prenez-en une libre"
+    elif wanted.ip in topology.settings.subnet:
+        yield f"{start} est dans SUBNET : prenez-la dans le réseau des machines"
+    elif not any(IPv4Address(address) in wanted.network for address in known):
+        yield f"{start} est hors du réseau des machines ({', '.join(known)})"
+    elif len(topology.vip_nodes) <= 1:
+        able = ", ".join(topology.machine(node).name for node in topology.vip_nodes) or "aucune"
+        yield (
+            f"{start} : il faut dans {wanted.network} deux machines qui aient chacune un HAProxy "
+            f"et un PgBouncer (machines.yml : {able})"
+        )
 
 
 def _machines_are_apart(topology: Topology) -> Iterator[str]:

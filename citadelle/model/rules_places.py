@@ -32,6 +32,7 @@ def refused(topology: Topology) -> Iterator[str]:
         yield from rule(topology)
     if len(topology.machines) > 1:
         yield from rules_machines.refused(topology)
+    yield from rules_machines.virtual_address(topology)
 
 
 def warned(topology: Topology) -> Iterator[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from dataclasses import dataclass
 from functools import cached_property
-from ipaddress import IPv4Network
+from ipaddress import IPv4Interface, IPv4Network
 
 from citadelle.model import network_variables as net
 from citadelle.model import tuning
@@ -40,6 +40,7 @@ class Settings:
     bind_address: str = net.address()
     subnet: IPv4Network = net.subnet()
     server_extra_names: tuple[str, ...] = net.names()
+    virtual_address: IPv4Interface | None = net.virtual_address()
 
     remote_replication: str = v.choice("asynchrone", "secours", "synchrone")
     synchronous_strict: str = v.choice("non", "oui")

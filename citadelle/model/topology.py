@@ -69,6 +69,20 @@ class Topology:
         return self.of("watch")
 
     @property
+    def vip(self) -> str:
+        """The virtual address, without its mask; empty when there is none."""
+        return str(self.settings.virtual_address.ip) if self.settings.virtual_address else ""
+
+    @property
+    def vip_nodes(self) -> tuple[str, ...]:
+        """The load balancers whose machine may hold it: in its network, and with a pooler too."""
+        if (wanted := self.settings.virtual_address) is None:
+            return ()
+        pooling = (machine for machine in map(self.machine, self.pgbouncer) if machine.address)
+        able = {machine for machine in pooling if IPv4Address(machine.address) in wanted.network}
+        return tuple(node for node in self.haproxy if self.machine(node) in able)
+
+    @property
     def nodes(self) -> tuple[str, ...]:
         """Every node, in the order in which a cluster starts."""
         return tuple(node.name for node in self.places.nodes)
@@ -101,6 +115,7 @@ class Topology:
             *(Container(name, Role.HAPROXY, name) for name in self.haproxy),
             *(Container(f"{name}-net", Role.GUARD, name) for name in self.pgbouncer),
             *(Container(name, Role.PGBOUNCER, name) for name in self.pgbouncer),
+            *(Container(f"{name}-vip", Role.VIP, name) for name in self.vip_nodes),
             *(Container(f"{name}-metrics", Role.METRICS, name) for name in measured),
             *(Container(f"{name}-metrics", Role.DISK, name) for name in self.backup if self.watch),
             *(Container(name, Role.WATCH, name) for name in self.watch),

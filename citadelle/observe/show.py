@@ -166,6 +166,9 @@ def _address(topology: Topology, node: str, network: str) -> str:
 
 def _remarks(status: Status) -> list[str]:
     found = [_promotable(status), _succession(status)]
+    if address := status.topology.vip:
+        holders = ", ".join(status.vip_holders) or "aucune machine joignable"
+        found.append(f"Adresse virtuelle {address} : portée par {holders}.")
     if target := status.better_etcd_leader:
         found.append(f"Chef d'etcd mal placé, {target} conviendrait mieux : « invoke up ».")
     if left := status.unstarted:

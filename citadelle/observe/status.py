@@ -19,6 +19,7 @@ from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import containers, freshness
+from citadelle.machines import vip
 from citadelle.model import rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
@@ -68,6 +69,8 @@ class Status:
     # What needs a person, each with its command (French); and the nodes with damaged pages.
     causes: list[str] = field(default_factory=list)
     damaged: list[str] = field(default_factory=list)
+    # The machines that have the virtual address.
+    vip_holders: list[str] = field(default_factory=list)
     # What the engine says of each container.
     inspected: dict[str, dict[str, Any]] = field(default_factory=dict, repr=False)
     # That changes wait, or that the cluster has drifted (French).
@@ -209,6 +212,11 @@ class Status:
             "warnings": self.warnings(),
             "pending_changes": bool(self.pending),
             "silent_machines": [*self.silent],
+            "virtual_address": (
+                {"address": self.topology.vip, "holders": self.vip_holders}
+                if self.topology.vip
+                else None
+            ),
         }
 
     def _member_json(self, member: Member) -> dict[str, Any]:
@@ -259,6 +267,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         crowded = list(_crowded(cluster, balancers))
+        holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
     try:
         keys = dcs.read(cluster)
@@ -274,7 +283,11 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         packages=packages.result(),
         watched=keys.below("succession/"),
         # Under an alarm, no key is written any more: they say nothing of now.
-        causes=[] if any(member.alarm for member in seen.etcd) else causes,
+        causes=[
+            *([] if any(member.alarm for member in seen.etcd) else causes),
+            *filter(None, [vip.problem(cluster.topology, holders)]),
+        ],
+        vip_holders=holders,
         damaged=[node for node in cluster.pg if keys.damaged(node)],
         unkept=vault.advice(cluster.home),
         saved=saved,

@@ -54,6 +54,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "backups",
         "pending_changes",
         "silent_machines",
+        "virtual_address",
         "problems",
     }
     assert set(seen) == keys

@@ -24,6 +24,7 @@ VALUES = {
     "BASE_IMAGE": "registre.test/debian@sha256:" + "0" * 64,
     "DEBIAN_MIRROR": "",
     "SERVER_EXTRA_NAMES": "",
+    "VIRTUAL_ADDRESS": "",
     "APP_DATABASE": "app",
     "APP_LOCALE": "fr-FR",
     "EXTRA_DATABASES": "",

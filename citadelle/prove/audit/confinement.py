@@ -95,6 +95,8 @@ def namespaces(expected: Expected, found: Inspect) -> Iterator[str]:
         if host[key] == "host" or host[key].startswith("container:"):
             yield f"{key} = {host[key]}"
     mode = host["NetworkMode"]
+    if expected.rights.host_network and mode == "host":
+        return
     if expected.pod and mode != f"container:{expected.pod}":
         yield f"réseau {mode} au lieu de celui de {expected.pod}"
     if not expected.pod and (
@@ -132,7 +134,7 @@ def networks(expected: Expected, found: Inspect) -> Iterator[str]:
     """Yield a network that the container must not be on, or misses."""
     cluster = found["Config"]["Labels"].get("fr.citadelle.cluster", "")
     attached = {n.removeprefix(f"{cluster}_") for n in found["NetworkSettings"]["Networks"]}
-    attached -= {"none"}
+    attached -= {"none", "host"} if expected.rights.host_network else {"none"}
     shared = found["HostConfig"]["NetworkMode"].startswith("container:")
     if (attached if not shared else set()) != expected.networks:
         yield f"réseaux : {_words(attached)} au lieu de {_words(expected.networks)}"

@@ -54,10 +54,13 @@ def _all(cluster: Cluster) -> str:
 Check = Callable[[Cluster], Finding]
 
 
-def _ruled(good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] = ()) -> Check:
+def _ruled(
+    good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] = (), vip: str = ""
+) -> Check:
     """Return a check of every container: rules over its JSON, then over its inside.
 
-    ``show`` is the part of the JSON that an auditor looks at.
+    ``show`` is the part of the JSON that an auditor looks at; ``vip``, what is otherwise for the
+    containers of the virtual address.
     """
 
     def check(cluster: Cluster) -> Finding:
@@ -66,6 +69,8 @@ def _ruled(good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] =
         if kernels:
             command += "\n" + inside_command(cluster, rows[0].name, "sh", "-c", inside.READ)
         count = f"{len(rows)} conteneurs : {good}"
+        if vip and (names := [row.name for row in rows if row.rights.host_network]):
+            count += f" ; sauf {', '.join(names)} : {vip} (CT-30)"
         return judged(_faults(cluster, rules, kernels), count, command)
 
     return check
@@ -156,6 +161,7 @@ CONTROLS = (
             ".HostConfig.CapAdd",
             confinement.added_capabilities,
             kernels=(inside.capabilities,),
+            vip="NET_ADMIN et NET_RAW transmises à keepalived",
         ),
     ),
     Control(
@@ -211,6 +217,7 @@ CONTROLS = (
             "réseau, processus, IPC, nom et comptes à part ; un pod partage son seul réseau",
             ".HostConfig.NetworkMode",
             confinement.namespaces,
+            vip="réseau de la machine",
         ),
     ),
     Control(

@@ -19,6 +19,7 @@ from citadelle.prove.audit import (
     secrets,
     tls,
     trail,
+    vip,
 )
 from citadelle.prove.audit.control import Control
 
@@ -35,7 +36,7 @@ AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("etcd", dcs.CONTROLS),
     ("HAProxy et passerelles", balancers.CONTROLS),
     ("PgBouncer", poolers.CONTROLS),
-    ("Conteneurs", containers.CONTROLS),
+    ("Conteneurs", containers.CONTROLS + vip.CONTROLS),
     ("Secrets", secrets.CONTROLS),
     ("Limites connues", limits.CONTROLS),
 )

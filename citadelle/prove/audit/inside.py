@@ -85,7 +85,8 @@ def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
         for kind in ("CapPrm", "CapEff"):
             if (mask := int(process[kind], 16)) not in allowed:
                 yield f"processus {process['Name']} (uid {uid}) : {kind} = {mask:#x}"
-        rest = {"CapBnd": _mask(expected.rights.bounding), "CapInh": 0, "CapAmb": 0}
+        passed = int(process["CapPrm"], 16) if expected.rights.ambient else 0
+        rest = {"CapBnd": _mask(expected.rights.bounding), "CapInh": passed, "CapAmb": passed}
         for kind, wanted in rest.items():
             if (mask := int(process[kind], 16)) != wanted:
                 yield f"processus {process['Name']} : {kind} = {mask:#x} au lieu de {wanted:#x}"

@@ -41,6 +41,9 @@ class Rights:
     bounding: frozenset[str] = NONE
     tmpfs: frozenset[str] = frozenset()
     health: bool = True
+    # In its machine's own network; its capabilities pass to the programs that it starts.
+    host_network: bool = False
+    ambient: bool = False
 
 
 def _own(role: Role) -> frozenset[tuple[int, frozenset[str]]]:
@@ -49,6 +52,7 @@ def _own(role: Role) -> frozenset[tuple[int, frozenset[str]]]:
 
 
 _GATEWAY = frozenset({"NET_RAW", "SETUID", "SETGID"})
+_VRRP = frozenset({"NET_ADMIN", "NET_RAW"})
 # Starts as root to set routes or a packet filter, then sleeps as nobody, without anything.
 _SLEEPER = Rights(
     "pod",
@@ -111,6 +115,18 @@ RIGHTS: dict[str, Rights] = {
         health=False,
     ),
     Role.IMPORT: _SLEEPER,
+    # keepalived keeps what addresses and raw packets need; who checks the entrances, nothing.
+    Role.VIP: Rights(
+        "vip",
+        "",
+        _own(Role.VIP) | {(UID[Role.VIP], _VRRP)},
+        added=_SLEEPER.added | _VRRP,
+        bounding=_VRRP,
+        tmpfs=frozenset({"/run/keepalived"}),
+        health=False,
+        host_network=True,
+        ambient=True,
+    ),
     Role.GUARD: _SLEEPER,
     Role.HOLDER: _SLEEPER,
     **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH), _PROMETHEUS),
@@ -137,7 +153,7 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
     rows = []
     for container in topology.containers:
         name, kind, node = container.name, container.role, container.node
-        apart = kind in (*OUTWARD, Role.COPY)
+        apart = kind in (*OUTWARD, Role.COPY, Role.VIP)
         shares = not apart and f"{node}-net" in names - {name}
         pod = f"{node}-net" if shares else None
         rows.append(
@@ -155,7 +171,7 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
 
 
 def _networks(topology: Topology, kind: str, node: str) -> frozenset[str]:
-    if kind is Role.COPY:
+    if kind in (Role.COPY, Role.VIP):
         return frozenset()
     if kind is Role.IMPORT:
         return frozenset({"out", "pg"})

@@ -1,0 +1,104 @@
+"""The virtual address on the machines: whether it may be taken, and who holds it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Interface
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, ssh
+from citadelle.clients.confined import owned
+from citadelle.deploy.containers import RUNNING
+from citadelle.model import vip
+from citadelle.model.cluster import Cluster
+from citadelle.model.located import Machine
+from citadelle.model.topology import Topology
+
+PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C; export PATH LC_ALL\n"
+ADDRESSES = PATH + "ip -o -4 address"
+# Any account may send a datagram (to the discard port), for which the kernel asks by ARP: a host
+# answers that whatever its firewall. An old entry takes 8 s to fail. (/dev/udp is bash's.)
+NEIGHBOUR = """
+for _ in $(seq 30); do
+  bash -c 'echo > /dev/udp/{address}/9' 2>/dev/null
+  sleep 0.4
+  said=$(ip neighbour show to {address})
+  case $said in *REACHABLE*|*PERMANENT*|*FAILED*) break ;; esac
+done
+echo "$said"
+"""
+
+
+def refused(cluster: Cluster) -> Iterator[str]:
+    """Yield, in French, why the machines cannot take the address; none of them is changed."""
+    topology, wanted = cluster.topology, cluster.settings.virtual_address
+    if wanted is None:
+        return
+    start = f"VIRTUAL_ADDRESS = {wanted}"
+    found = engine.each(topology.machines, _addresses)
+    candidates = [topology.machine(node) for node in topology.vip_nodes]
+    wrong = [
+        f"{start} : le réseau de {machine.name} est {own.network} (« ip address »). Prenez-y une "
+        "adresse libre, avec ce masque."
+        for machine in candidates
+        for own in found[machine]
+        if str(own.ip) == machine.address and own.network != wanted.network
+    ]
+    yield from wrong
+    if wrong or _in_service(cluster):
+        return
+    if owners := [m.name for m, own in found.items() if wanted.ip in {one.ip for one in own}]:
+        yield f"{start} est déjà une adresse de {', '.join(owners)} : prenez-en une libre."
+    elif card := neighbour(candidates[0], topology.vip):
+        yield (
+            f"{start} est déjà prise : la carte {card} y répond, vue de {candidates[0].name}. "
+            "Prenez-en une libre ; si elle vient d'être libérée, relancez dans une minute."
+        )
+
+
+def _addresses(machine: Machine) -> list[IPv4Interface]:
+    rows = (line.partition(" inet ")[2] for line in ssh.run(machine, ADDRESSES).splitlines())
+    return [IPv4Interface(row.split()[0]) for row in rows if row]
+
+
+def _in_service(cluster: Cluster) -> bool:
+    """Tell whether a keepalived of this cluster runs for the address: who answers is ours then."""
+    names = owned(cluster, "container", address=cluster.topology.vip)
+    return any(one["State"]["Running"] for one in engine.inspect("container", *names))
+
+
+def neighbour(machine: Machine, address: str) -> str | None:
+    """Return the hardware address of who answers for an address on a machine's network."""
+    said = ssh.run(machine, PATH + NEIGHBOUR.format(address=address))
+    card = said.partition(" lladdr ")[2].split()
+    return card[0] if card and "FAILED" not in card else None
+
+
+def holders(topology: Topology, states: Mapping[str, str]) -> list[str]:
+    """Return the machines whose kernel has the address, of those whose keepalived runs."""
+    found = []
+    for node in topology.vip_nodes:
+        if states[name := vip.container(node)] in RUNNING:
+            with suppress(CitadelleError):  # it has just ended
+                if engine.execute(topology.container(name), *held(topology)).strip():
+                    found.append(topology.machine(node).name)
+    return found
+
+
+def held(topology: Topology) -> tuple[str, ...]:
+    """Return the command that prints the address where it is, and nothing elsewhere."""
+    return ("ip", "-o", "-4", "address", "show", "to", f"{topology.vip}/32")
+
+
+def problem(topology: Topology, machines: list[str]) -> str | None:
+    """Return, in French, what is wrong when these machines hold the address."""
+    if not topology.vip or len(machines) == 1:
+        return None
+    if machines:
+        return (
+            f"{', '.join(machines)} portent toutes {topology.vip} : laissez passer VRRP entre "
+            "elles (« invoke flows »)"
+        )
+    logs = f"invoke logs --node {vip.container(topology.vip_nodes[0])}"
+    return f"aucune machine joignable ne porte {topology.vip} (« {logs} »)"

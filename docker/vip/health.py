@@ -1,0 +1,73 @@
+"""Tells keepalived whether this machine's HAProxy and PgBouncer answer. Has no capability.
+
+    health.py PID
+
+Process 1 of its container: it passes SIGTERM on to holder.py (PID), and ends with it.
+Whether there is a primary is not asked: during a failover every machine would give the address up,
+and cut the clients that PgBouncer keeps waiting.
+"""
+
+from __future__ import annotations
+
+import configparser
+import errno
+import os
+import signal
+import socket
+import sys
+import time
+from pathlib import Path
+
+SETTINGS = "/etc/citadelle/vip.ini"
+HEALTH = Path("/run/keepalived/health")
+ROUND_SECONDS, ANSWER_SECONDS = 0.25, 1.0
+# A busy process misses one check; moving the address cuts every session.
+GRACE_SECONDS = 2.0
+
+
+def answers(place: str) -> bool:
+    """Tell whether a process takes a connection and closes it; neither service logs that.
+
+    A frozen one does not: its kernel alone accepts the connection.
+    """
+    host, _, port = place.partition(":")
+    try:
+        with socket.create_connection((host, int(port)), ANSWER_SECONDS) as link:
+            link.shutdown(socket.SHUT_WR)
+            link.recv(1)
+    except OSError as error:
+        # Closed by a reset, before or after our own half.
+        return error.errno in (errno.ECONNRESET, errno.ENOTCONN, errno.EPIPE)
+    return True
+
+
+def tell(*, healthy: bool) -> None:
+    """Replace the file that keepalived tracks."""
+    new = HEALTH.with_suffix(".new")
+    new.write_text("0\n" if healthy else "1\n")
+    new.replace(HEALTH)
+
+
+def main(holder: int) -> int:
+    """Check until holder.py ends; return its exit code."""
+    signal.signal(signal.SIGTERM, lambda *_: os.kill(holder, signal.SIGTERM))
+    settings = configparser.ConfigParser()
+    settings.read(SETTINGS, encoding="utf-8")
+    checks = dict(settings["checks"])
+    seen = dict.fromkeys(checks, float("-inf"))
+    told: list[str] | None = None
+    while not (ended := os.waitpid(holder, os.WNOHANG))[0]:
+        failed = [name for name, place in checks.items() if not answers(place)]
+        now = time.monotonic()
+        seen |= {name: now for name in checks if name not in failed}
+        if (silent := [name for name in failed if now - seen[name] >= GRACE_SECONDS]) != told:
+            tell(healthy=not silent)
+            said = f"sans réponse : {', '.join(silent)}" if silent else "les entrées répondent"
+            sys.stderr.write(f"{said}\n")
+            told = silent
+        time.sleep(ROUND_SECONDS)
+    return os.waitstatus_to_exitcode(ended[1])
+
+
+if __name__ == "__main__":
+    sys.exit(main(int(sys.argv[1])))

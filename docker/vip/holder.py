@@ -1,0 +1,94 @@
+"""Runs keepalived in the machine's network, and leaves nothing there when it ends.
+
+Killed, keepalived cannot take the address off the interface, and two machines would answer for it.
+So the address is given a short lifetime, renewed while keepalived says MASTER: the kernel removes
+it when nobody does.
+"""
+
+from __future__ import annotations
+
+import configparser
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+from itertools import count
+from pathlib import Path
+
+CONF, RUN = Path("/etc/citadelle"), Path("/run/keepalived")
+KEEPALIVED = (
+    *("/usr/sbin/keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp"),
+    # Else it wants a pid file for that process too, in the read-only /run.
+    "--no_bfd",
+    # Without its VRRP process it ends, and the engine starts everything anew.
+    "--dont-respawn",
+    f"--use-file={CONF}/keepalived.conf",
+    f"--pid={RUN}/keepalived.pid",
+    f"--vrrp_pid={RUN}/vrrp.pid",
+)
+IP, NFT = "/usr/sbin/ip", "/usr/sbin/nft"
+# Four renewals may come late on a busy machine.
+RENEW_SECONDS, LIFE_SECONDS = 1, 5
+# Rounds between two looks at the table: reloading a firewall may flush every table.
+TABLE_ROUNDS = 5
+
+
+def run(*argv: str, check: bool = True) -> subprocess.CompletedProcess[bytes]:
+    """Run a command; where it must succeed, its errors go to the container's log."""
+    errors = None if check else subprocess.DEVNULL
+    return subprocess.run(argv, stdout=subprocess.PIPE, stderr=errors, check=check)
+
+
+def interface(own: str) -> str:
+    """Return the interface that has the machine's address; exit when none has it yet."""
+    for link in json.loads(run(IP, "-json", "-4", "address").stdout):
+        if any(one.get("local") == own for one in link.get("addr_info", ())):
+            return str(link["ifname"])
+    sys.exit(f"Aucune carte n'a {own} : voir « address » dans machines.yml.")
+
+
+def follow(keepalived: subprocess.Popen[bytes], states: int, place: list[str], table: str) -> None:
+    """Keep the table loaded, and the address alive while it is ours, until keepalived ends."""
+    master, life = False, str(LIFE_SECONDS)
+    for number in count(1):
+        if select.select([states], [], [], RENEW_SECONDS)[0]:
+            # Whole lines, such as: INSTANCE "citadelle" MASTER 100
+            was, master = master, os.read(states, 65536).split()[-2] == b"MASTER"
+            if was and not master:  # a renewal may have come just after keepalived removed it
+                run(IP, "address", "delete", *place, check=False)
+        if keepalived.poll() is not None:
+            return
+        if master:
+            run(IP, "address", "change", *place, "valid_lft", life, "preferred_lft", life)
+        if not number % TABLE_ROUNDS and run(NFT, "list table ip", table, check=False).returncode:
+            run(NFT, "--file", f"{CONF}/nftables.conf")
+
+
+def main() -> int:
+    """Return keepalived's exit code."""
+    settings = configparser.ConfigParser()
+    settings.read(CONF / "vip.ini", encoding="utf-8")
+    vip = settings["vip"]
+    device = interface(vip["machine"])
+    place = [f"{vip['address']}/32", "dev", device]
+    (RUN / "interface.conf").write_text(f"$INTERFACE={device}\n")
+    os.mkfifo(RUN / "states", 0o600)
+    states = os.open(RUN / "states", os.O_RDWR)  # a writer too: no end of file
+    run(NFT, "--file", f"{CONF}/nftables.conf")
+    keepalived = subprocess.Popen(KEEPALIVED)
+    # It then tells the others, who take the address at once.
+    signal.signal(signal.SIGTERM, lambda *_: keepalived.terminate())
+    try:
+        follow(keepalived, states, place, vip["table"])
+    finally:
+        keepalived.terminate()
+        keepalived.wait()
+        run(IP, "address", "delete", *place, check=False)
+        run(NFT, "delete table ip", vip["table"], check=False)
+    return keepalived.returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())

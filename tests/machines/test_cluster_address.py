@@ -1,0 +1,245 @@
+"""One address for a client that takes one host: turned on, moved by faults, turned off.
+
+In order: each test goes on from what the one before has left. srv1 and srv3 may hold it.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+from typing import Any
+
+import psycopg
+import pytest
+
+from citadelle.apply import etcd_leader
+from citadelle.base.progress import wait_until
+from citadelle.clients import connect, engine
+from citadelle.deploy import containers
+from citadelle.model import vip
+from citadelle.model.cluster import Cluster
+from citadelle.observe import status
+from citadelle.prove.audit.reads import fresh
+from citadelle.prove.audit.vip import CONTROLS
+from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
+from tests.machines._laboratory import NETWORK, OPERATOR, Host, Laboratory
+from tests.operator import change_env
+
+ADDRESS = str(NETWORK[100])
+# Between two writes, at most; then so long before the test gives up.
+GAP_SECONDS, LOST_SECONDS = 5.0, 60
+PREPARED = "/opt/citadelle/relance"
+# Those of docs/adresse-unique.md: without them, a client waits for a dead machine for minutes.
+TIMEOUTS = {
+    "connect_timeout": 2,
+    "tcp_user_timeout": 1000,
+    "keepalives_idle": 1,
+    "keepalives_interval": 1,
+}
+
+
+def _set(cluster: Cluster, address: str) -> None:
+    change_env(cluster.home, VIRTUAL_ADDRESS=address and f"{address}/{NETWORK.prefixlen}")
+
+
+def _started(cluster: Cluster) -> dict[str, str]:
+    return {name: one["State"]["StartedAt"] for name, one in containers.inspected(cluster).items()}
+
+
+def _holders(lab: Laboratory) -> list[str]:
+    """Ask the machines themselves."""
+    show = ("ip", "-o", "address", "show", "to", f"{ADDRESS}/32")
+    return [name for name, host in lab.hosts.items() if ADDRESS in host.run(*show).stdout]
+
+
+def _wait_holder(lab: Laboratory, *wanted: str) -> None:
+    def missing() -> str | None:
+        return None if (found := _holders(lab)) == [*wanted] else str(found)
+
+    wait_until(missing, f"Adresse sur {wanted}", LOST_SECONDS)
+
+
+def _give(lab: Laboratory, cluster: Cluster, machine: str) -> None:
+    """Have one machine hold the address, as the manual says."""
+    topology = cluster.topology
+    (other,) = [node for node in topology.vip_nodes if topology.machine(node).name != machine]
+    keepalived = topology.container(vip.container(other))
+    engine.docker("stop", keepalived)
+    _wait_holder(lab, machine)
+    engine.docker("start", keepalived)
+
+    def missing() -> str | None:
+        said = engine.logs(keepalived).rpartition("Starting Keepalived")[2]
+        return None if "BACKUP STATE" in said and "Stopped" not in said else "pas encore candidate"
+
+    wait_until(missing, keepalived, LOST_SECONDS)
+
+
+def _client(cluster: Cluster, service: str, **more: int) -> psycopg.Connection[Any]:
+    """Connect with verify-full to the one address."""
+    known = connect.parameters(cluster, service)
+    place = {"host": ADDRESS, "port": known["port"].partition(",")[0]}
+    return psycopg.connect(**known | place | more, autocommit=True)
+
+
+def _longest_gap(cluster: Cluster, service: str, host: Host) -> float:
+    """Write without end while a machine loses its power, and until a write follows that."""
+    link = _client(cluster, service, **TIMEOUTS)
+    link.execute(connect.WRITE)
+    written = [time.monotonic()]
+    with ThreadPoolExecutor(1) as pool:
+        cut = pool.submit(host.cut_power)
+        while time.monotonic() < written[-1] + LOST_SECONDS:
+            off = cut.done()
+            try:
+                link = _client(cluster, service, **TIMEOUTS) if link.closed else link
+                link.execute(connect.WRITE)
+            except psycopg.Error:
+                link.close()
+            else:
+                written.append(time.monotonic())
+                if off:
+                    break
+            time.sleep(0.05)
+    link.close()
+    cut.result()
+    return max(after - before for before, after in pairwise([*written, time.monotonic()]))
+
+
+@pytest.fixture(scope="module")
+def before(cluster: Cluster) -> Iterator[dict[str, str]]:
+    """Since when each container runs; the cluster is left without an address, whatever happens."""
+    yield _started(cluster)
+    _set(cluster, "")
+    invoke(cluster, "certs", "up")
+
+
+@pytest.fixture(scope="module")
+def served(cluster: Cluster, before: dict[str, str]) -> Cluster:
+    """The running cluster, once it has the address."""
+    _set(cluster, ADDRESS)
+    assert "haproxy2-vip" in invoke(cluster, "certs", "plan")
+    invoke(cluster, "up")
+    return Cluster.load(cluster.home)
+
+
+@pytest.mark.parametrize(
+    ("address", "cause"),
+    [
+        ("198.19.0.100", "hors du réseau des machines"),
+        (str(NETWORK[12]), "est l'adresse de srv2"),
+        (str(OPERATOR), "est déjà prise"),
+    ],
+)
+def test_refused(cluster: Cluster, before: dict[str, str], address: str, cause: str) -> None:
+    """With its cause, and no container comes or restarts."""
+    _set(cluster, address)
+
+    assert cause in " ".join(invoke(cluster, "certs", "up", code=2).split())
+    assert _started(cluster) == before
+
+
+def test_turned_on_without_a_restart(
+    lab: Laboratory, served: Cluster, before: dict[str, str]
+) -> None:
+    """Two containers more; `status` names the machine that has the address."""
+    now = _started(served)
+    seen = json.loads(invoke(served, "status", "--json"))
+
+    assert {name for name in now if now[name] != before.get(name)} == {
+        "haproxy1-vip",
+        "haproxy2-vip",
+    }
+    assert seen["virtual_address"] == {"address": ADDRESS, "holders": _holders(lab)}
+    assert seen["pending_changes"] is False
+
+
+def test_only_the_databases_answer(served: Cluster) -> None:
+    """Each entrance has it in its certificate; nothing else of the holder is there."""
+    for service in ("rw", "ro", "pooled"):
+        with _client(served, service) as link:
+            assert link.execute("SELECT pg_is_in_recovery()").fetchone() == (service == "ro",)
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((ADDRESS, served.settings.haproxy_admin_port), LOST_SECONDS)
+
+
+def test_audit(served: Cluster) -> None:
+    """Clean; and red once somebody has added a rule to a machine's table."""
+    invoke(served, "audit")
+
+    keepalived, table = served.topology.container("haproxy1-vip"), vip.table(served.topology)
+    engine.execute(keepalived, "nft", f"insert rule ip {table} entree tcp dport 22 accept")
+    found = CONTROLS[0].check(fresh(served))
+    engine.execute(keepalived, "nft", "--file", "/etc/citadelle/nftables.conf")
+
+    assert (found.ok, found.seen) == (False, "haproxy1 : règle en trop : tcp dport 22 accept")
+
+
+@pytest.mark.parametrize("frozen", ["haproxy1", "pgbouncer1"])
+def test_follows_health(lab: Laboratory, served: Cluster, frozen: str) -> None:
+    """A process that no longer answers, on a machine that lives."""
+    _give(lab, served, "srv1")
+    engine.docker("pause", served.topology.container(frozen))
+    try:
+        _wait_holder(lab, "srv3")
+    finally:
+        engine.docker("unpause", served.topology.container(frozen))
+    wait_until(lambda: problems(served), f"{frozen} de retour", BACK_SECONDS)
+
+
+def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -> None:
+    """Two machines would answer for it."""
+    _give(lab, served, "srv1")
+    keepalived = served.topology.container("haproxy1-vip")
+    engine.docker("kill", keepalived)
+    try:
+        _wait_holder(lab, "srv3")
+    finally:
+        engine.docker("start", keepalived)
+
+
+@pytest.mark.parametrize(("holder", "service"), [("srv3", "pooled"), ("srv1", "rw")])
+def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) -> None:
+    """The client writes again in time, under its own address; srv1 has the primary too."""
+    primary(served, "pg1")
+    etcd_leader.lead(served, "etcd2")
+    wait_until(
+        lambda: None if status.observe(served).heirs else "personne ne surveille pg1",
+        "Un successeur",
+        BACK_SECONDS,
+    )
+    _give(lab, served, holder)
+    host = lab.hosts[holder]
+    try:
+        gap = _longest_gap(served, service, host)
+        print(f"Écart entre deux écritures : {gap:.1f} s")
+        with _client(served, "rw") as link:
+            seen = link.execute("SELECT host(inet_client_addr())").fetchone()
+    finally:
+        if host.init.poll() is not None:
+            host.power_on()
+            host.start_engine()
+            host.run(PREPARED)
+        wait_until(lambda: problems(served), f"{holder} de retour", BACK_SECONDS)
+
+    assert gap <= GAP_SECONDS
+    assert seen == (str(OPERATOR),)
+    assert holder not in _holders(lab)
+
+
+def test_turned_off(lab: Laboratory, served: Cluster) -> None:
+    """Neither the address nor its rules stay on a machine."""
+    _set(served, "")
+    invoke(served, "certs", "up")
+    tables = ("--network=host", "--cap-add=NET_ADMIN", "--entrypoint=nft")
+    image = containers.inspected(served)["etcd1-net"]["Config"]["Image"]
+
+    assert _holders(lab) == []
+    for name in ("srv1", "srv3"):
+        said = lab.hosts[name].run("docker", "run", "--rm", *tables, image, "list", "tables")
+        assert (said.returncode, vip.table(served.topology) in said.stdout) == (0, False)
+    assert problems(Cluster.load(served.home)) is None

@@ -21,7 +21,7 @@ from pathlib import Path
 SETTINGS = "/etc/citadelle/vip.ini"
 HEALTH = Path("/run/keepalived/health")
 ROUND_SECONDS, ANSWER_SECONDS = 0.25, 1.0
-# A busy process misses one check; moving the address cuts every session.
+# From the first failed check: a busy process misses one, and a move cuts every session.
 GRACE_SECONDS = 2.0
 
 
@@ -54,13 +54,14 @@ def main(holder: int) -> int:
     settings = configparser.ConfigParser()
     settings.read(SETTINGS, encoding="utf-8")
     checks = dict(settings["checks"])
-    seen = dict.fromkeys(checks, float("-inf"))
+    # Since when each has failed: the time that this process itself was kept waiting does not count.
+    since = dict.fromkeys(checks, float("-inf"))
     told: list[str] | None = None
     while not (ended := os.waitpid(holder, os.WNOHANG))[0]:
         failed = [name for name, place in checks.items() if not answers(place)]
         now = time.monotonic()
-        seen |= {name: now for name in checks if name not in failed}
-        if (silent := [name for name in failed if now - seen[name] >= GRACE_SECONDS]) != told:
+        since = {name: since.get(name, now) for name in failed}
+        if (silent := [name for name in failed if now - since[name] >= GRACE_SECONDS]) != told:
             tell(healthy=not silent)
             said = f"sans réponse : {', '.join(silent)}" if silent else "les entrées répondent"
             sys.stderr.write(f"{said}\n")

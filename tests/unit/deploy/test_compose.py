@@ -27,6 +27,7 @@ UNUSED = {
     "BACKUP_AGENT_PORT",
     "GENERATION",  # for `roll`, which compares
     "UID_ETCD",  # no tmpfs: the image gives the account
+    "UID_VIP",  # only with a virtual address
     "UID_GATEWAY",  # the same account as HAProxy
     "UID_AGENT",  # these two the same as the repository
     "UID_JOBS",

@@ -371,5 +371,5 @@ tags:
   sync_priority: 0
   # Un réplica se copie du primaire : Patroni choisirait aussi bien un réplica bloqué ou abîmé.
   clonefrom: false
-  # Sert les lectures du port 20017.
+  # Sert les lectures du port 20018.
   noloadbalance: false

@@ -25,6 +25,7 @@ VALUES = {
     "DEBIAN_MIRROR": "",
     "SERVER_EXTRA_NAMES": "",
     "DNS_SERVERS": "",
+    "VIRTUAL_ADDRESS": "",
     "APP_DATABASE": "app",
     "APP_LOCALE": "fr-FR",
     "EXTRA_DATABASES": "",

@@ -84,11 +84,12 @@ def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
         uid = int(process["Uid"].split()[0])
         allowed = [_mask(names) for owner, names in expected.rights.processes if owner == uid]
         # The resolver hands its capability on to nft.
-        empty = () if uid == RESOLVER_UID else ("CapInh", "CapAmb")
-        for kind in (k for k in ("CapPrm", "CapEff", "CapInh", "CapAmb") if k not in empty):
+        exact = () if uid == RESOLVER_UID else ("CapInh", "CapAmb")
+        for kind in (k for k in ("CapPrm", "CapEff", "CapInh", "CapAmb") if k not in exact):
             if (mask := int(process[kind], 16)) not in allowed:
                 yield f"processus {process['Name']} (uid {uid}) : {kind} = {mask:#x}"
-        rest = {"CapBnd": _mask(expected.rights.bounding), **dict.fromkeys(empty, 0)}
+        passed = int(process["CapPrm"], 16) if expected.rights.ambient else 0
+        rest = {"CapBnd": _mask(expected.rights.bounding), **dict.fromkeys(exact, passed)}
         for kind, wanted in rest.items():
             if (mask := int(process[kind], 16)) != wanted:
                 yield f"processus {process['Name']} : {kind} = {mask:#x} au lieu de {wanted:#x}"

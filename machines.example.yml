@@ -16,6 +16,7 @@ machines:
       # PostgreSQL (2 à 9) : deux au moins dans le centre préféré, pour un réplica synchrone.
       # « priority » : qui est promu, entre nœuds également à jour ; 0 : jamais. Celle d'un autre centre
       # est inférieure à celles du centre préféré.
+      # Disques dédiés, ici comme pour etcd et le dépôt (docs/disques.md) : disks: {data: /srv/a, wal: /srv/b}
       pg1: {datacenter: dc1, rack: a, priority: 100}
       pg2: {datacenter: dc1, rack: b, priority: 90}
       pg3: {datacenter: remote, rack: c, priority: 10}

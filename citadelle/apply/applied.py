@@ -78,6 +78,7 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         machine = places.machine(node.name).address
         priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
+        found |= {f"{node.name}, disque {key}": path for key, path in node.disks}
     found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
     authorities = (path.read_bytes() for path in sorted(cluster.home.pki.glob("*/ca.crt")))

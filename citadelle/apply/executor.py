@@ -11,6 +11,7 @@ from functools import partial
 from citadelle import pki
 from citadelle.apply import (
     applied,
+    disks,
     etcd_leader,
     join,
     lifecycle,
@@ -33,6 +34,7 @@ from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations, declared
 from citadelle.deploy import compose, delivery, images, reloadable, validate
+from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
@@ -71,6 +73,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
         preflight.refuse_strays(cluster)
     if not found.online:
         preflight.check(cluster)
+        check_disks(cluster)
     if found.actions and not (found.online and found.observed.record):
         applied.refuse_older(cluster)
     elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
@@ -118,6 +121,8 @@ def run(
     """
     cluster = roll.cluster
     found = prepare(cluster, scope, strays=strays)
+    if not found.online and disks.resume(cluster, roll.steps):
+        found = prepare(cluster, scope, strays=strays)
     if not found.of(Kind.ADD):
         journal.refuse(cluster.home, "Changer le cluster")
     changed: dict[str, None] = {}
@@ -150,6 +155,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
         roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
     roll.notes += found.observed.lost
+    disks.tidy(cluster)
     if not applied.conflict(cluster, found.observed.record):
         applied.record(cluster)
     if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
@@ -257,6 +263,8 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     _validate(roll, found)
     applied.record(cluster)
     compose.write(cluster)
+    if not found.online:
+        disks.move_stopped(cluster, steps)
     image = images.name(cluster.topology, "pod")
     _perform(roll, found.actions, partial(_deliver, roll, image, None))
     return replace(scope, force=False)

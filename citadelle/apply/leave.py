@@ -12,7 +12,7 @@ from citadelle.apply.node_restart import Roll
 from citadelle.apply.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import engine, postgres
+from citadelle.clients import disks, engine, postgres
 from citadelle.clients.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, delivery
@@ -111,11 +111,11 @@ def _delete(whole: Cluster, node: str) -> None:
                 engine.docker(*stop, seconds=2 * lifecycle.STOP_SECONDS)
             engine.docker("rm", "--force", container)
     kept = delivery.volumes(left)
-    gone = {f"{whole.name}_{v}" for v in delivery.volumes(whole.topology) if v not in kept}
-    known = owned(whole, "volume")
-    # As they are known, with their machine.
-    if volumes := [volume for volume in known if volume in gone]:
-        engine.docker("volume", "rm", *volumes)
+    gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
+    for machine in whole.topology.machines:
+        # Also those of the disks that its line described, and its former copies.
+        own = {v for v in disks.store(whole, machine).places() if v.endswith(f"-{node}")}
+        disks.delete(whole, machine, gone | own)
 
 
 def _listed(cluster: Cluster, node: str) -> str | None:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NoReturn
 
 import psycopg
 import yaml
 
 from citadelle.apply import (
     applied,
+    disks,
     election,
     etcd_leader,
     moves,
@@ -27,6 +29,7 @@ from citadelle.clients import connect, dcs, engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
+from citadelle.deploy.disks import absent as absent_disks
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
@@ -55,6 +58,9 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     """
     journal.refuse(cluster.home, "Démarrer")
     steps, ran = Steps(), _running(cluster)
+    disks.resume(cluster, steps)
+    if absent := absent_disks(cluster):
+        _up_without(cluster, steps, absent, spare)
     prepare(cluster, steps, spare)
     restoring.refuse(cluster)
     if ran:
@@ -94,7 +100,28 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     # Of an interrupted `rotate`: all know those of .env now.
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
+    disks.tidy(cluster)
     return steps
+
+
+def _up_without(
+    cluster: Cluster, steps: Steps, absent: Mapping[str, str], spare: Collection[str]
+) -> NoReturn:
+    """Start the nodes that have their disks, then raise CitadelleError for the ``absent`` ones."""
+    # Their networks start: without one, the next `up` would take them for new nodes.
+    left = {name for node in absent for name in cluster.topology.services(node)}
+    left = {*spare, *(left - {*cluster.topology.holders})}
+    after = "Les autres nœuds tournent."
+    try:
+        prepare(cluster, steps, left)
+        if restoring.node(cluster) not in absent:
+            restoring.refuse(cluster)
+        with steps.step("PostgreSQL : primaire"):
+            start(cluster, *cluster.topology.container_names, spare=left)
+            wait_primary(cluster)
+    except CitadelleError as error:
+        after = str(error)
+    raise CitadelleError("\n".join([*absent.values(), after]))
 
 
 def prepare(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
@@ -102,6 +129,7 @@ def prepare(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
     install(cluster, steps, may_stop=True)
+    disks.move_stopped(cluster, steps, {*cluster.pg} - {*spare})
     with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
         start(cluster, *_before_patroni(cluster.topology), spare=spare)
     with steps.step("Quorum d'etcd, authentification"):

@@ -8,14 +8,14 @@ turns, and one that fails while its pool is empty is an error for the client tha
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 import httpx
 
-from citadelle.apply import lifecycle, pause, switchover
+from citadelle.apply import disks, lifecycle, pause, switchover
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.drain import HELD_SECONDS, Wait
 from citadelle.apply.lifecycle import STOP_SECONDS
@@ -93,12 +93,17 @@ def restart(roll: Roll, action: Action) -> None:
         _pooler(roll, action)
     else:
         # A member that stops hands its leadership over by itself; archives wait for the repository.
-        with roll.steps.step(f"{node} : redémarrage"):
-            _renew(roll, action, topology.services(node))
+        with roll.steps.step(f"{node} : redémarrage") as tell:
+            _renew(roll, action, topology.services(node), tell)
 
 
-def _renew(roll: Roll, action: Action, names: Sequence[str]) -> None:
-    """Have these run as they are defined now, and the action's among them as new processes."""
+def _renew(
+    roll: Roll, action: Action, names: Sequence[str], tell: Callable[[str], None] | None = None
+) -> None:
+    """Have these run as they are defined now, and the action's among them as new processes.
+
+    With ``tell``, the node's volumes move to their disks meanwhile.
+    """
     topology = roll.cluster.topology
     containers = [topology.container(name) for name in names]
 
@@ -107,6 +112,8 @@ def _renew(roll: Roll, action: Action, names: Sequence[str]) -> None:
 
     before = after = started()
     if action.kind is Kind.REPLACE:
+        if tell:
+            disks.move(roll.cluster, action.target, tell)
         lifecycle.start_alone(roll.cluster, names)
         after = started()
     # Restarting a holder would take the network from those that live in it.
@@ -152,8 +159,8 @@ def _pod(roll: Roll, action: Action) -> None:
     _wait_other_reader(roll, node)
     _leave_reads(roll, node, topology.container(gateway))
     try:
-        with steps.step(f"{node} : PostgreSQL"):
-            _renew(roll, action, (network, database, *beside))
+        with steps.step(f"{node} : PostgreSQL") as tell:
+            _renew(roll, action, (network, database, *beside), tell)
         # Last: the load balancers only come back to a replica that has restarted already.
         with steps.step(f"{node} : passerelle"):
             lifecycle.start_alone(roll.cluster, (network, gateway))

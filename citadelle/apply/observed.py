@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import compose, containers, delivery, images, reloadable
+from citadelle.deploy import compose, containers, delivery, disks, images, reloadable
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
@@ -99,6 +99,8 @@ class Observed:
     # The edition of the images to go by, and those of them that this machine lacks.
     edition: str | None = None
     missing_images: tuple[str, ...] = ()
+    # The volumes that are not on the disks of machines.yml.
+    moves: tuple[disks.Move, ...] = ()
 
 
 def look(cluster: Cluster, health: Status | None = None) -> Observed:
@@ -115,6 +117,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         up = any(member.healthy for member in seen.etcd)
         record = _attempt(pool, applied.read, cluster) if up else None
         edition, missing = _images(cluster, found)
+        moves = disks.pending(cluster, seen.silent)
     known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
     # The cluster's own memory first: this workstation's may be absent, or older.
     environment = known.environment if known else local
@@ -144,6 +147,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         interrupted=_interrupted(cluster, local),
         edition=edition,
         missing_images=missing,
+        moves=moves,
     )
 
 

@@ -7,8 +7,9 @@ from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.clients import engine
+from citadelle.clients import engine, keeper
 from citadelle.clients.confined import owned
+from citadelle.clients.disks import Store
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Machine
@@ -20,7 +21,7 @@ class NetworksLeftError(CitadelleError):
 
 
 def down(cluster: Cluster) -> None:
-    """Stop and remove containers and networks; the volumes stay.
+    """Stop and remove containers and networks; the volumes stay, out of a prune's reach.
 
     They are found by their labels, not by Compose's file: any release may have made them.
 
@@ -36,6 +37,7 @@ def down(cluster: Cluster) -> None:
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
     for names in filter(None, (postgres, *_batches(present))):
         engine.docker("stop", *names, seconds=compose.SECONDS)
+    keeper.hold_everywhere(cluster, stopping=True)
     if present:
         engine.docker("rm", *present, seconds=compose.SECONDS)
     networks = owned(cluster, "network")
@@ -75,6 +77,8 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
     removed, left, kinds_left = [], [], set()
     kinds = (("container", ("--force",)), ("network", ()), ("volume", ("--force",)))
     for kind, options in kinds:
+        if kind == "volume":
+            _release(cluster, ca, machines)
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
             with suppress(CitadelleError):
@@ -97,6 +101,18 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
             "relancez « invoke destroy »."
         )
     return removed
+
+
+def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
+    """Let the volumes go, and delete the files that the engine would leave on dedicated disks."""
+    for machine in machines:
+        if keepers := keeper.found(cluster, ca, [machine]):
+            with suppress(CitadelleError):  # the volumes that stay are named afterwards
+                engine.docker("rm", "--force", *keepers)
+        store = Store(cluster, ca, machine)
+        for volume, place in store.places().items():
+            if place and not store.users(volume):
+                store.erase(volume, place)
 
 
 def remove_images(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:

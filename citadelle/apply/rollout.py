@@ -113,6 +113,8 @@ def new_image(desired: Desired, observed: Observed, name: str) -> Change | None:
 
 def _why(desired: Desired, observed: Observed, container: Container) -> str:
     name, instance = container.name, observed.containers[container.name]
+    if name == container.node and any(move.node == name for move in observed.moves):
+        return "changement de disque"
     if new_image(desired, observed, name):
         return "nouvelle image"
     if instance.startup != desired.startup[name]:
@@ -176,6 +178,11 @@ def _restart(
     reasons = [*(stale[name] for name in replaced), *(["paramètres"] if changes else [])]
     causes = (one for name in replaced for one in desired.causes.get(name, ()))
     images = filter(None, (new_image(desired, observed, name) for name in replaced))
+    moves = (
+        Change(move.volume, move.shown(move.source), move.shown(move.target))
+        for move in observed.moves
+        if move.node == node
+    )
     serves = bool(serving(topology, node) & {*names})
     alone = serves and kind in ALONE and len(topology.of(kind)) == 1
     yield Action(
@@ -183,7 +190,7 @@ def _restart(
         node,
         ", ".join(dict.fromkeys(reasons)) or "demandé",
         (ALONE if alone else EFFECTS)[kind] if serves or kind == "backup" else "rien",
-        tuple(dict.fromkeys((*changes, *causes, *images))),
+        tuple(dict.fromkeys((*changes, *causes, *images, *moves))),
         names,
         outage=alone,
     )

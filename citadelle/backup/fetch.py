@@ -98,7 +98,8 @@ def refuse_filled(source: Source) -> None:
     if not source.is_empty():
         raise CitadelleError(
             f"{source.node} garde déjà des sauvegardes : rien n'a été touché. Pour prendre quand "
-            "même celles de la copie : « invoke down », puis « docker volume rm "
+            "même celles de la copie : « invoke down », « docker rm » du conteneur "
+            f"{source.cluster.name}_garde-…, puis « docker volume rm "
             f"{' '.join(source.volumes.values())} »."
         )
 

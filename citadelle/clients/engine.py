@@ -7,6 +7,7 @@ to the engine that has what it names. One that names nothing of the kind is for 
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -27,6 +28,8 @@ PATIENCE_SECONDS = 600.0
 LIST_SECONDS = 60.0
 # Compose ends what it has begun within a second; a busy machine takes longer.
 ENDING_SECONDS = 20.0
+# As the local driver reports mount(2) of a directory that is not there.
+UNMOUNTED = re.compile(r"failed to mount local volume: mount (.+?):/.*no such file or directory")
 
 Found = TypeVar("Found")
 
@@ -97,8 +100,16 @@ def docker(
     if result.returncode:
         said = result.stdout + (result.stderr or b"")
         tail = "\n".join(said.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
+        if disk := unmounted(tail):
+            tail = f"{disk} : le disque n'est pas monté (docs/disques.md)."
         raise CitadelleError(f"docker {' '.join(argv[:2])} a échoué : {tail}")
     return result.stdout.decode(errors="replace")
+
+
+def unmounted(said: str) -> str:
+    """Return the directory whose absence kept the engine from mounting a volume, if it says so."""
+    found = UNMOUNTED.search(said)
+    return f"{found[1]} est introuvable" if found else ""
 
 
 def _ended(

@@ -19,7 +19,7 @@ JOBS = {
     "Installer et démarrer": "env certs machines flows tune build up start down destroy",
     "Surveiller": "status top doctor logs trace pgbadger watch",
     "Bases et rôles": "db psql",
-    "Modifier et mettre à jour": "plan render switchover roll restart update upgrade rotate",
+    "Modifier et mettre à jour": "plan render switchover roll restart update upgrade rotate disks",
     "Sauvegarder et restaurer (PITR)": "backup restore vault",
     "Réparer, reprise après sinistre (PRA)": "failover node etcd dr",
     "Tester et auditer": "audit drill bench stress chaos wan prove",

@@ -20,9 +20,10 @@ from citadelle.base import files, workspace
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import delivery, images, reloadable, render
+from citadelle.deploy import delivery, disks, images, reloadable, render
 from citadelle.model import credentials, endpoints, tuning
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import GAUGES, WAL, gauges
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
 from citadelle.model.networks import NETWORKS
@@ -72,6 +73,8 @@ def file(
         definitions=defined or defaultdict(str),
         volumes=[v for v in delivery.volumes(topology) if here(v.partition("-")[2])],
         here=here,
+        wal=WAL,
+        gauges=partial(_gauges, topology),
         kind_of=kind_of,
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
@@ -97,6 +100,11 @@ def definitions(
         text = json.dumps([services[name], holder], sort_keys=True)
         found[name] = hashlib.sha256(text.encode()).hexdigest()[:32]
     return found
+
+
+def _gauges(topology: Topology, node: str) -> list[str]:
+    """Return how a node's exporter mounts the other disks that it measures."""
+    return [f"{gauge}:{GAUGES}/{volume}:ro" for gauge, volume in gauges(topology, node).items()]
 
 
 def _published(topology: Topology, node: str) -> list[str]:
@@ -238,6 +246,8 @@ def image(cluster: Cluster, stage: str) -> str:
 
 def run(cluster: Cluster, *argv: str) -> str:
     """Run a compose command on this cluster, and return its standard output."""
+    if argv[0] in ("up", "create"):
+        disks.refuse_unfinished(cluster, [word for word in argv if isinstance(word, Located)])
     return engine.docker(*command(cluster, *argv), seconds=SECONDS)
 
 

@@ -110,6 +110,16 @@ def unstarted(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]
     return [name for name in _down(topology, found) if found[name]["State"]["Error"]]
 
 
+def without_disk(found: dict[str, dict[str, Any]]) -> list[str]:
+    """Return, in French, the nodes that the engine could not start for want of a disk."""
+    errors = {name: one["State"].get("Error", "") for name, one in found.items() if "-" not in name}
+    return [
+        f"{node} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
+        for node, error in errors.items()
+        if (disk := engine.unmounted(error)) and not found[node]["State"]["Running"]
+    ]
+
+
 def stopped(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
     """Return the containers that are absent or down, though the engine did not fail to start."""
     failed, down = unstarted(topology, found), _down(topology, found)

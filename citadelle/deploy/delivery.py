@@ -18,8 +18,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.confined import WRITE_ANY, Confined, labels, owned
-from citadelle.deploy import reloadable, render
+from citadelle.deploy import disks, reloadable, render
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import devices
 from citadelle.model.inventory import TRUSTED, certificates
 from citadelle.model.located import Located, Machine
 from citadelle.model.roles import Container, Role, reader
@@ -173,6 +174,7 @@ def volumes(topology: Topology) -> tuple[str, ...]:
         *(f"conf-{container.name}" for container in topology.readers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
         *(f"log-{node}" for node in topology.pg),
+        *(name for name in devices(topology) if name.startswith(("wal", "gauge"))),
         *(
             f"{part}-{node}"
             for node in topology.backup
@@ -189,9 +191,11 @@ def volume(topology: Topology, name: str) -> Located:
 def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
     """Create the missing volumes, with the cluster's labels; an existing one is left alone."""
     known = {(name, engine.where(name)) for name in owned(cluster, "volume", machines)}
-    wanted = [volume(cluster.topology, name) for name in volumes(cluster.topology)]
+    bound = devices(cluster.topology)
+    wanted = [volume(cluster.topology, v) for v in volumes(cluster.topology) if v not in bound]
 
     def create(machine: Machine) -> None:
+        disks.create(cluster, machine, [name for name, there in known if there == machine])
         for name in wanted:
             if name.machine == machine and (name, machine) not in known:
                 engine.docker("volume", "create", *labels(cluster), name)

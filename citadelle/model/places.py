@@ -9,7 +9,7 @@ import difflib
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import yaml
@@ -27,6 +27,12 @@ TITLES |= {"backup": "dépôt de sauvegardes", "watch": "supervision"}
 NUMBERS = range(1, 10)
 NODE = re.compile(rf"({'|'.join(KINDS)})[1-9]")
 MAX_PRIORITY = 1000
+# By kind of node, what may have a dedicated disk, and the volumes that go there.
+DISKS = {
+    "etcd": {"data": ("data",)},
+    "pg": {"data": ("data",), "wal": ("wal",), "logs": ("log",)},
+    "backup": {"repository": ("archive", "backup", "drill")},
+}
 # What ssh(1) takes for a destination; a word that begins with a dash would be an option.
 DESTINATION = re.compile(r"[\w@.:/\[\]][\w@.:/\[\]-]*")
 
@@ -63,6 +69,8 @@ class Node:
     datacenter: str
     rack: str
     priority: int = 0
+    # The mount point of each of its dedicated disks, by key of DISKS.
+    disks: tuple[tuple[str, str], ...] = ()
 
     @property
     def kind(self) -> str:
@@ -193,7 +201,8 @@ class _Reader:
             if not NODE.fullmatch(name):
                 self._wrong(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")
                 continue
-            extra = ("priority",) if kind_of(name) == "pg" else ()
+            extra = ["priority"] if kind_of(name) == "pg" else []
+            extra += ["disks"] if kind_of(name) in DISKS else []
             values = self._mapping(
                 _Mapping() if row is None else row, line, name, ("datacenter", "rack", *extra)
             )
@@ -202,8 +211,20 @@ class _Reader:
                 known = ", ".join(sites)
                 self._wrong(line, f"{name} : datacenter « {site} » inconnu (connus : {known})")
             rack = str(values.get("rack") or own.get("rack") or machine.name)
-            priority = self._priority(name, line, values) if extra else 0
-            yield Node(name, line, machine.name, site, rack, priority)
+            priority = self._priority(name, line, values) if "priority" in extra else 0
+            disks = tuple(self._disks(name, values)) if "disks" in {*extra} & {*values} else ()
+            yield Node(name, line, machine.name, site, rack, priority, disks)
+
+    def _disks(self, name: str, values: _Mapping) -> Iterator[tuple[str, str]]:
+        keys = tuple(DISKS[kind_of(name)])
+        rows = self._mapping(values["disks"], values.lines["disks"], f"disks de {name}", keys)
+        for key in (key for key in keys if key in rows):
+            path = PurePosixPath(text := str(rows[key]))
+            if path.root == "/" and path.name and ".." not in path.parts and text.isprintable():
+                yield key, str(path)
+            else:
+                wanted = "attendu, le point de montage d'un disque, comme /srv/disque1"
+                self._wrong(rows.lines[key], f"{name}, {key} : {wanted}")
 
     def _priority(self, name: str, line: int, values: _Mapping) -> int:
         found = values.get("priority")

@@ -191,6 +191,15 @@ def _clients_leave_room(topology: Topology) -> Iterator[str]:
         )
 
 
+def _disks_are_apart(topology: Topology) -> Iterator[str]:
+    """A disk that is mounted within another would be « other data » there."""
+    disks = [(node, path) for node in topology.places.nodes for _, path in node.disks]
+    for node, path in disks:
+        for outer in sorted({path for other, path in disks if other.machine == node.machine}):
+            if path.startswith(f"{outer}/"):
+                yield refusal(node.line, f"{node.name} : {path} est dans {outer}, un autre disque")
+
+
 def _single_points(topology: Topology) -> Iterator[str]:
     for kind in ("etcd", "haproxy", "pgbouncer"):
         if len(topology.of(kind)) == 1:
@@ -272,6 +281,7 @@ REFUSED = (
     _preferred_datacenter_has_a_pair,
     _priorities_follow_the_synchronous_set,
     _clients_leave_room,
+    _disks_are_apart,
 )
 WARNED = (
     _single_points,

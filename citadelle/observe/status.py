@@ -128,7 +128,7 @@ class Status:
 
         ``but`` are containers that need not run.
         """
-        found = [*self.causes]
+        found = [*self.causes, *containers.without_disk(self.inspected)]
         found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
         found += [
             f"{container} : {words.state(word)}"

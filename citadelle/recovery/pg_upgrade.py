@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -84,6 +85,8 @@ class Files:
     cluster: Cluster
     image: str
     volume: str
+    # How to mount their WAL, if it has a disk: the former version starts once more.
+    wal: Sequence[str] = ()
 
     def upgrade(self, before: str, after: str) -> None:
         """Make the next version's beside them, unless they are its own already; then `take` them.
@@ -95,6 +98,7 @@ class Files:
             return
         name = self._name
         options = [f"--name={name}", *labels(self.cluster), f"--volume={self.volume}:{DATA}"]
+        options += [f"--volume={mount}" for mount in self.wal]
         options += [f"--tmpfs={place}:mode=1777" for place in PRIVATE]
         container = Confined(self.image, user="postgres", options=[*options, "--shm-size=256m"])
         s = self.cluster.settings

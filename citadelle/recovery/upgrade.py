@@ -21,6 +21,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
 from citadelle.deploy import containers, image_build, images, validate
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import wal
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.observe import major, status
 from citadelle.observe.major import Change, Stage
@@ -198,7 +199,8 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
 def _files(cluster: Cluster, change: Change) -> Files:
     """Return those that pg_upgrade works on."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), change.node)
-    return Files(cluster, image, f"{cluster.name}_data-{change.node}")
+    own = wal(cluster.topology, change.node)
+    return Files(cluster, image, f"{cluster.name}_data-{change.node}", own)
 
 
 def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Steps) -> None:

@@ -17,6 +17,8 @@ from pathlib import Path
 PROGRAM = f"{sys.argv[0]}.distrib"
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 GOVERNOR = "/usr/local/lib/citadelle/governor.py"
+# Mounted when machines.yml gives the WAL a disk; and what puts it there.
+WAL, DISKS = Path("/var/lib/wal"), "/usr/local/lib/citadelle/disks.py"
 # What must stay the first argument (PostgreSQL, main.c): a mode, or a question.
 MODE = re.compile(r"--[a-z-]+|-V|-\?")
 # Answered without a server.
@@ -45,6 +47,9 @@ def main(arguments: list[str]) -> None:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         postgresql = yaml.load(CONFIGURATION.read_bytes(), loader)["postgresql"]  # noqa: S506  # safe
         arguments = pinned(arguments, postgresql["parameters"])
+        if "-C" not in arguments and WAL.exists():
+            # If it fails, the WAL stays whole among the data, and the audit says so (CT-23).
+            subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
     os.execv(PROGRAM, [sys.argv[0], *arguments])  # noqa: S606  # the same process: Patroni knows its number

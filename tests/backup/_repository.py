@@ -2,10 +2,11 @@
 
 from contextlib import contextmanager
 
+from citadelle import pki
 from citadelle.apply import removal
 from citadelle.backup import backups
 from citadelle.base.progress import wait_until
-from citadelle.clients import connect, engine, pgbackrest
+from citadelle.clients import connect, engine, keeper, pgbackrest
 from citadelle.clients.confined import owned
 from tests.busy._operations import COMMAND_SECONDS
 from tests.operator import invoke
@@ -72,6 +73,9 @@ def copied(cluster, kind):
 def burn(cluster):
     """Leave nothing of the cluster but its home's .env and certificates."""
     removal.down(cluster)
+    machines = cluster.topology.machines
+    for name in keeper.found(cluster.name, pki.fingerprint(cluster.home), machines):
+        engine.docker("rm", name)
     engine.docker("volume", "rm", *owned(cluster, "volume"))
     cluster.home.compose_env.unlink()
 

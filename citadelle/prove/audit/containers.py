@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import containers, freshness
+from citadelle.deploy import containers, disks, freshness
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import WAL, devices, paths
 from citadelle.prove.audit import confinement, fleet, inside, isolation
 from citadelle.prove.audit.confinement import Rule
 from citadelle.prove.audit.control import Control, Finding
@@ -89,13 +91,30 @@ def _volumes(cluster: Cluster) -> Finding:
     """Judge the volumes: a local one may hide a directory of the machine in its options."""
     names = sorted({name for row in expected(cluster.topology) for name, _, _ in row.mounts})
     found = engine.inspect("volume", *names)
+    described = {
+        f"{cluster.name}_{volume}": {"type": "none", "o": "bind", "device": directory}
+        for volume, directory in devices(cluster.topology).items()
+    }
     faults = [
         f"{v['Name']} : pilote {v['Driver']}, options {sorted(v['Options'] or {})}"
         for v in found
-        if v["Driver"] != "local" or v["Options"]
+        if v["Driver"] != "local" or (v["Options"] and v["Options"] != described.get(v["Name"]))
     ]
     good = f"{len(found)} volumes gérés par le moteur, sans option"
+    good += " hors les disques de machines.yml" if described else ""
     return judged(faults, good, f"docker volume inspect {' '.join(names)}")
+
+
+def _disks(cluster: Cluster) -> Finding:
+    """Judge the dedicated disks: mounted, and really holding what machines.yml gives them."""
+    topology, wanted = cluster.topology, paths(cluster.topology)
+    faults = [f"{m.volume} : {m.shown(m.source)}" for m in disks.pending(cluster)]
+    faults += disks.absent(cluster).values()
+    for node in (node for node in cluster.pg if f"wal-{node}" in wanted and not faults):
+        place = engine.execute(topology.container(node), "realpath", f"{PGDATA}/pg_wal")
+        faults += [] if place.startswith(f"{WAL}/") else [f"wal-{node} : avec les données"]
+    good = f"{len(wanted)} volumes sur leur disque" if wanted else "aucun disque dédié n'est décrit"
+    return judged(faults, good, "invoke disks")
 
 
 def _images(cluster: Cluster) -> Finding:
@@ -267,4 +286,5 @@ CONTROLS = (
     Control("CT-20", "Description des images : rien d'inattendu", (f"{CIS}4.10",), _images),
     Control("CT-21", "Images faites d'une même base, connue par son empreinte", (), _bases),
     Control("CT-22", "Corrections de Debian reçues", (f"{CIS}4.4",), _corrections),
+    Control("CT-23", "Les disques dédiés sont montés, et portent leurs données", (), _disks),
 )

@@ -104,7 +104,7 @@ def in_data(cluster: Cluster) -> tuple[secret_scan.Hit, ...]:
     Raises:
         CitadelleError: when a file there cannot be read, a volume is empty, or grep fails.
     """
-    volumes = [name for name in delivery.volumes(cluster.topology) if name.startswith("data-")]
+    volumes = [v for v in delivery.volumes(cluster.topology) if v.startswith(("data-", "wal-"))]
     found = (_hits(cluster, own) for own in _by_machine(cluster, volumes))
     return tuple(sorted(hit for hits in found for hit in hits))
 

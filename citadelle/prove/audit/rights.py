@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from citadelle.deploy import delivery, images
+from citadelle.model.disks import GAUGES, WAL, gauges
 from citadelle.model.flows import FLOWS
 from citadelle.model.places import kind_of
 from citadelle.model.roles import OUTWARD, UID, Container, Role
@@ -192,6 +193,10 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
     volumes = {f"conf-{name}": (CONF, False), f"data-{name}": (DATA, True), log: (LOG, True)}
     if role in (Role.AGENT, Role.METRICS):
         volumes[f"data-{node}"] = (DATA, False)
+    if role in (Role.PG, Role.AGENT):
+        volumes[f"wal-{node}"] = (WAL, role is Role.PG)
+    if role in (Role.METRICS, Role.DISK):
+        volumes |= {name: (f"{GAUGES}/{v}", False) for name, v in gauges(topology, node).items()}
     if role in (Role.COPY, Role.JOBS):
         volumes[f"drill-{node}"] = (DRILL, role is Role.COPY)
     if role in (Role.BACKUP, Role.JOBS, Role.MIRROR, Role.S3, Role.COPY):

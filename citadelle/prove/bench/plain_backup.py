@@ -13,6 +13,7 @@ from citadelle.clients.confined import Confined, labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images, render
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import wal
 
 # A folder that the image gives to pgBackRest's account.
 SCRATCH = "/var/lib/copies"
@@ -27,6 +28,7 @@ def prepared(cluster: Cluster) -> Iterator[Callable[..., str]]:
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     name = topology.container(f"{leader}-bench")
     options = [f"--volume={cluster.name}_data-{leader}:{DATA}:ro", f"--volume={SCRATCH}"]
+    options += [f"--volume={mount}:ro" for mount in wal(topology, leader)]
     options += ["--tmpfs=/tmp", "--env=PGHOST=@citadelle", *labels(cluster, copy="")]
     network = f"container:{topology.container(f'{leader}-net')}"
     values = {"key": secrets.token_hex(), "processes": min(max(os.cpu_count() or 2, 2), 8)}

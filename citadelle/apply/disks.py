@@ -1,0 +1,247 @@
+"""Moves the volumes of a stopped node to the disks that machines.yml describes.
+
+The files are copied to a second volume and read back; until then the node can start again as it
+was. Its containers are then removed and a record is made, an empty volume on the same engine: from
+there on, whoever comes next finishes. The former files are renamed, so that no volume of a node
+ever leads to them again, and kept until `invoke disks.forget`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from citadelle.apply.volumes import DATA
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import disks, engine, keeper
+from citadelle.clients.confined import labels, owned
+from citadelle.clients.disks import COPY, ENGINE, FORMER, RENAME, RETIRE, SWITCH, Store
+from citadelle.deploy import compose, delivery
+from citadelle.deploy import disks as described
+from citadelle.deploy.disks import Move
+from citadelle.model.cluster import Cluster
+from citadelle.model.disks import WAL, devices, is_wal, node_of, paths
+
+Tell = Callable[[str], None]
+# What docker/postgres/disks.py leaves of the WAL that it has copied to its disk.
+FORMER_WAL = "/pgdata/pg_wal.ancien"
+
+
+def resume(cluster: Cluster, steps: Steps) -> bool:
+    """Finish the moves that were cut short after their copy was verified; tell if any was."""
+    done = len(steps.durations)
+    for machine in cluster.topology.machines:
+        store = disks.store(cluster, machine)
+        for volume in [v.removeprefix(SWITCH) for v in store.places() if v.startswith(SWITCH)]:
+            with steps.step(f"{volume} : fin de son déplacement"):
+                _finish(cluster, store, volume)
+    return len(steps.durations) > done
+
+
+def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ()) -> None:
+    """Make the missing volumes, and move those of the nodes that do not run.
+
+    Of the containers about to be ``replaced``, also those that could not start otherwise.
+    """
+    delivery.create_volumes(cluster)
+    moves = described.pending(cluster)
+    urgent = {m.node for m in moves if described.leaves_wal(m) and m.node in replaced}
+    for node in dict.fromkeys(one.node for one in moves):
+        if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
+            with steps.step(f"{node} : changement de disque") as tell:
+                move(cluster, node, tell)
+
+
+def move(cluster: Cluster, node: str, tell: Tell) -> None:
+    """Stop a node and move what must; it is left without the containers that used those volumes.
+
+    Raises:
+        CitadelleError: with the node started again where it was, when a copy fails.
+    """
+    store = disks.store(cluster, cluster.topology.machine(node))
+    moves = [m for m in described.moves(cluster, store.machine, store.places()) if m.node == node]
+    if not moves:
+        return
+    described.require(cluster, store, [], moves)
+    present = _containers(cluster, node)
+    if running := _running(cluster, node):
+        engine.docker("stop", *running, seconds=compose.SECONDS)
+    started = _started(present)
+    try:
+        _copy(cluster, store, moves, tell)
+        if _started(present) != started:
+            raise CitadelleError(
+                f"{node} a été relancé pendant la copie : « invoke up » la refait."
+            )
+    except BaseException:
+        # The gateway too, which was stopped before; nothing that was down to begin with.
+        with suppress(CitadelleError):
+            engine.docker("start", *(present if running else ()))
+        raise
+    keeper.hold(cluster, store.machine, stopping=True)
+    if present:
+        engine.docker("rm", "--force", *present)
+    for one in moves:
+        _begin(cluster, store, one)
+        _finish(cluster, store, one.volume)
+    if any(is_wal(one.volume) and one.target and not one.source for one in moves):
+        _link_wal(cluster, store, node, tell)
+
+
+def _containers(cluster: Cluster, node: str) -> list[str]:
+    """Return those of a node that exist, but for its network."""
+    topology = cluster.topology
+    present = owned(cluster, "container", [topology.machine(node)])
+    names = (n for n in topology.services(node) if n not in (f"{node}-net", f"{node}-import"))
+    return [name for name in map(topology.container, names) if name in present]
+
+
+def _running(cluster: Cluster, node: str) -> list[str]:
+    names = _containers(cluster, node)
+    found = zip(names, engine.inspect("container", *names), strict=True)
+    return [name for name, one in found if one["State"]["Running"]]
+
+
+def _started(containers: Sequence[str]) -> list[str]:
+    return [one["State"]["StartedAt"] for one in engine.inspect("container", *containers)]
+
+
+def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> None:
+    """Have a verified copy of each volume at its next place."""
+    node = moves[0].node
+    engine.docker("rm", "--force", store.worker(node))
+    ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
+    for one in moves:
+        if others := sorted({*store.users(one.volume)} - ours):
+            raise CitadelleError(
+                f"{store.name(one.volume)} sert à {', '.join(others)} : supprimez ce conteneur "
+                "(une copie restaurée : « invoke restore.drop »), puis « invoke up »."
+            )
+    # First: the data's own copy must have it.
+    if any(map(described.leaves_wal, moves)):
+        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, tell)
+    for one in (one for one in moves if one.target or not is_wal(one.volume)):
+        copy = COPY + one.volume
+        if store.places().get(copy, one.target) != one.target:
+            disks.delete(cluster, store.machine, [copy])  # for a place that was given up
+        disks.add(cluster, store.machine, copy, one.target)
+        keeper.hold(cluster, store.machine, stopping=True)
+        if one.source or not is_wal(one.volume):
+            volumes = {one.volume: "/source", copy: "/copie"}
+            store.work("copy", volumes, lambda text, v=one.volume: tell(f"{v}, {text}"))  # type: ignore[misc]  # bound now
+
+
+def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
+    """Make the volume that will have the former files of another, and return its name."""
+    name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
+    disks.add(cluster, store.machine, name, place)
+    keeper.hold(cluster, store.machine, stopping=True)
+    return name
+
+
+def _begin(cluster: Cluster, store: Store, one: Move) -> None:
+    """Record that the copy is the volume from now on."""
+    wal = is_wal(one.volume)
+    former = "" if wal and not one.source else _former(cluster, store, one.volume, one.source)
+    marks = {"former": former, "move": datetime.now(UTC).isoformat()}
+    marks |= {} if wal and not one.target else {"target": one.target}
+    store.create(SWITCH + one.volume, ENGINE, labels(cluster, **marks))
+
+
+def _finish(cluster: Cluster, store: Store, volume: str) -> None:
+    """Do what the record says; each step may have been done already."""
+    record, places, copy = store.marks(SWITCH + volume), store.places(), COPY + volume
+    if (target := record.get("target")) and not store.survey(target).mounted:
+        raise CitadelleError(f"{volume} va sur {target}, qui n'est plus monté : montez-le.")
+    if volume not in places or store.marks(volume).get("move") != record["move"]:
+        former = record["former"]
+        # A disk that died since keeps nobody from using the copy.
+        if former and (not places[former] or store.survey(places[former]).mounted):
+            store.rename(places[former], volume, former, RETIRE)
+        keeper.hold(cluster, store.machine, stopping=True, but=[store.name(volume)])
+        engine.docker("volume", "rm", "--force", store.name(volume))
+        if "target" in record:
+            store.create(volume, record["target"], labels(cluster, move=record["move"]))
+    if "target" in record:
+        keeper.hold(cluster, store.machine, stopping=True)
+        store.rename(record["target"], copy, volume, RENAME)
+    # The record last: nothing starts while it is there.
+    spent = [store.name(copy)] if "target" in record else []
+    spent.append(store.name(SWITCH + volume))
+    keeper.hold(cluster, store.machine, stopping=True, but=spent)
+    for name in spent:
+        engine.docker("volume", "rm", "--force", name)
+
+
+def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
+    """Put the WAL on its new disk; cut short, PostgreSQL's next start does it."""
+    data, wal = f"data-{node}", f"wal-{node}"
+    store.work("link", {data: DATA, wal: WAL}, lambda text: tell(f"{wal}, {text}"))
+    place = store.places()[data]
+    store.rename(place, data, _former(cluster, store, wal, place), RENAME, FORMER_WAL)
+
+
+def tidy(cluster: Cluster) -> None:
+    """Once all runs: keep only what no service has, and drop the gauges of former disks."""
+    keeper.hold_everywhere(cluster)
+    wanted = devices(cluster.topology)
+    for machine in cluster.topology.machines:
+        store = disks.store(cluster, machine)
+        for volume in store.places():
+            if volume.startswith("gauge") and volume not in wanted and not store.users(volume):
+                engine.docker("volume", "rm", store.name(volume))
+
+
+def formers(store: Store) -> dict[str, str]:
+    """Return the place of what moves have left: former files, and copies that were given up."""
+    return {v: place for v, place in store.places().items() if v.startswith((FORMER, COPY))}
+
+
+def forget(cluster: Cluster) -> None:
+    """Delete them all; CitadelleError while a node may need them."""
+    described.refuse_unfinished(cluster, cluster.topology.nodes)
+    for problem in described.absent(cluster).values():
+        raise CitadelleError(f"{problem} Rien n'a été supprimé.")
+    for machine in cluster.topology.machines:
+        store = disks.store(cluster, machine)
+        found = formers(store)
+        for node in {*map(node_of, found)}:
+            engine.docker("rm", "--force", store.worker(node))
+        disks.delete(cluster, machine, found)
+
+
+def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) -> None:
+    """Take a node's disks as they are, where its volumes are lost; no file is deleted.
+
+    ``confirmed`` is told, in French, what each volume will have.
+    """
+    store = disks.store(cluster, cluster.topology.machine(node))
+    described.refuse_unfinished(cluster, [node], wal=False)
+    wanted = paths(cluster.topology)
+    lost = {*described.missing(cluster, store), *(wanted.keys() - store.places())}
+    if not (own := {v: wanted.get(v, ENGINE) for v in sorted(lost) if node_of(v) == node}):
+        raise CitadelleError(f"{node} a tous ses volumes : rien à accepter.")
+    if cluster.topology.container(node) in _running(cluster, node):
+        raise CitadelleError(f"{node} est en marche : rien à accepter.")
+    confirmed([_accepted(cluster, store, volume, place) for volume, place in own.items()])
+    keeper.hold(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
+    if present := _containers(cluster, node):
+        engine.docker("rm", "--force", *present)
+    for volume, place in own.items():
+        if volume in store.places():
+            engine.docker("volume", "rm", store.name(volume))
+        if place or not is_wal(volume):
+            disks.add(cluster, store.machine, volume, place)
+    keeper.hold(cluster, store.machine)
+
+
+def _accepted(cluster: Cluster, store: Store, volume: str, place: str) -> str:
+    if place:
+        seen = store.survey(place)
+        if problem := described.unfit(cluster, volume, place, seen, own=True):
+            raise CitadelleError(problem)
+        if seen.folders.get(volume):
+            return f"{volume} reprend ce que {place} contient."
+    return f"{volume} repart VIDE ({place or 'stockage de Docker'})."

@@ -1,0 +1,71 @@
+"""Dedicated disks: where the data are, what moves have left, and a disk that was replaced."""
+
+from __future__ import annotations
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.apply import disks, lifecycle
+from citadelle.base.numbers import count
+from citadelle.base.progress import console, plain, table
+from citadelle.clients.disks import Store, store
+from citadelle.commands.shared import alone, confirm, current_cluster, operator
+from citadelle.deploy import disks as described
+from citadelle.model.cluster import Cluster
+
+YES = {"yes": "Ne pas demander de confirmation."}
+
+
+def _stores(cluster: Cluster) -> list[Store]:
+    return [store(cluster, machine) for machine in cluster.topology.machines]
+
+
+@task(name="list", default=True)
+def disks_list(_c: Context) -> None:
+    """Montrer le disque de chaque volume, et les anciennes copies."""
+    with operator():
+        cluster, numbers = current_cluster(), ("Mio", "Mio libres")
+        grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
+        for own in _stores(cluster):
+            places = own.places()
+            for volume in (*described.movable(cluster, own.machine), *disks.formers(own)):
+                if (place := places.get(volume)) is None:
+                    continue
+                there = not place or volume in own.survey(place).folders
+                sizes = [count(n >> 20) for n in own.measure(volume)] if there else ["absent", ""]
+                grid.add_row(volume, own.machine.name, plain(place or "(Docker)"), *sizes)
+        console.print(grid)
+
+
+@task(name="forget", help=YES)
+def disks_forget(_c: Context, yes: bool = False) -> None:
+    """Supprimer les anciennes copies des volumes déplacés."""
+    with operator(), alone("disks.forget"):
+        cluster = current_cluster()
+        if not (found := [name for own in _stores(cluster) for name in disks.formers(own)]):
+            console.print("Aucune ancienne copie.")
+            return
+        if not yes:
+            asked = f"{', '.join(found)} : à supprimer. Tapez le nom du cluster : "
+            confirm(asked, cluster.name, "Rien n'a été supprimé.")
+        disks.forget(cluster)
+        console.print(f"Supprimé : {', '.join(found)}.")
+
+
+@task(name="accept", help={"node": "Nœud dont un disque a changé : pg2, backup1...", **YES})
+def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
+    """Accepter tel quel le disque remplacé ou retrouvé d'un nœud.
+
+    Un disque neuf : le nœud repart vide. Un disque qui a déjà ses données : il les reprend.
+    """
+
+    def confirmed(lines: list[str]) -> None:
+        console.print(plain("\n".join(lines)), soft_wrap=True)
+        if not yes:
+            confirm("Tapez le nom du nœud : ", node, "Rien n'a été touché.")
+
+    with operator(), alone("disks.accept"):
+        cluster = current_cluster()
+        lifecycle.require_known(cluster.topology, node)
+        disks.accept(cluster, node, confirmed)
+        console.print("« invoke up » le démarre.")

@@ -1,0 +1,283 @@
+"""Verified copies from one disk to another, and PostgreSQL's WAL on a disk of its own.
+
+``launch.py`` runs it without arguments before each start of PostgreSQL. With an order, it serves
+citadelle/clients/disks.py and prints lines of JSON; the last one has ``error``.
+
+Whatever makes a data directory (initdb, pg_basebackup, pgBackRest, pg_upgrade) makes a plain
+``pg_wal`` and knows nothing of this. Each directory then gets a WAL folder of its own, so that one
+that a restore or an upgrade puts aside keeps its WAL.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import stat
+import sys
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+DATA, WAL = Path("/var/lib/citadelle"), Path("/var/lib/wal")
+BLOCK = 1 << 20
+TELL_SECONDS = 1
+# Beside pg_wal: what is being copied, what is about to replace it, and what it was.
+COPY, NEXT, FORMER = "pg_wal.copie", "pg_wal.suivant", "pg_wal.ancien"
+Advance = Callable[[int], None]
+
+
+def _silent(_size: int) -> None:
+    """Tell nobody how far it is."""
+
+
+def entries(top: Path, below: Path = Path()) -> Iterator[tuple[Path, os.stat_result]]:
+    """Yield a folder and all that it holds, parents first; no link is followed."""
+    found = (top / below).lstat()
+    yield below, found
+    if stat.S_ISDIR(found.st_mode):
+        for name in sorted(os.listdir(top / below)):  # noqa: PTH208  # names, not paths
+            with suppress(FileNotFoundError):  # only while measuring what runs
+                yield from entries(top, below / name)
+
+
+def size(top: Path) -> int:
+    """Return the bytes of a folder's files; those with several names count once."""
+    if not top.exists():
+        return 0
+    return sum({s.st_ino: s.st_size for _, s in entries(top) if stat.S_ISREG(s.st_mode)}.values())
+
+
+def remove(path: Path) -> None:
+    """Remove a folder, a file or a link, if it is there."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _flush(path: Path) -> None:
+    """Write it to the disk, and have the next reader read it from there."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
+    try:
+        os.fsync(descriptor)
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+    finally:
+        os.close(descriptor)
+
+
+def _described(top: Path) -> dict[Path, tuple[object, ...]]:
+    """Return what a copy must have in common with a folder, but for the files' content."""
+    found: dict[Path, tuple[object, ...]] = {}
+    for name, s in entries(top):
+        if stat.S_ISREG(s.st_mode):
+            # Whole seconds: not every file system keeps more.
+            found[name] = (s.st_mode, s.st_uid, s.st_gid, s.st_size, int(s.st_mtime))
+        elif stat.S_ISLNK(s.st_mode):
+            found[name] = ((top / name).readlink(),)
+        elif stat.S_ISDIR(s.st_mode):
+            found[name] = (s.st_mode, s.st_uid, s.st_gid)
+    return found
+
+
+def mirror(source: Path, target: Path, advance: Advance = _silent) -> None:
+    """Make a folder the same as another; files that an interrupted copy finished are kept."""
+    target.mkdir(exist_ok=True)
+    wanted = _described(source)
+    for name, found in reversed(_described(target).items()):
+        if name.parts and wanted.get(name) != found and not _folders(source, target, name):
+            remove(target / name)
+    first: dict[int, Path] = {}
+    for name, s in entries(source):
+        if name in wanted:
+            _copy(source / name, target / name, s, first.setdefault(s.st_ino, target / name))
+            if stat.S_ISREG(s.st_mode) and first[s.st_ino] == target / name:
+                advance(s.st_size)
+    _flush(target.parent)
+
+
+def _folders(source: Path, target: Path, name: Path) -> bool:
+    return all((top / name).is_dir() and not (top / name).is_symlink() for top in (source, target))
+
+
+def _copy(source: Path, target: Path, s: os.stat_result, first: Path) -> None:
+    """Copy one entry; a file's time comes last, and says that it is whole."""
+    if stat.S_ISDIR(s.st_mode):
+        target.mkdir(exist_ok=True)
+    elif os.path.lexists(target):
+        return
+    elif stat.S_ISLNK(s.st_mode):
+        target.symlink_to(source.readlink())
+    elif first != target:
+        target.hardlink_to(first)
+    else:
+        shutil.copyfile(source, target)
+    os.chown(target, s.st_uid, s.st_gid, follow_symlinks=False)
+    if not stat.S_ISLNK(s.st_mode):
+        target.chmod(stat.S_IMODE(s.st_mode))
+        os.utime(target, ns=(s.st_atime_ns, s.st_mtime_ns))
+
+
+def verify(source: Path, target: Path, advance: Advance = _silent) -> None:
+    """Read a copy back from its disk; OSError unless it is the same, byte for byte.
+
+    Files that differ are removed: the next `mirror` copies them again.
+    """
+    wanted, found = _described(source), _described(target)
+    wrong = {name for name, _ in wanted.items() ^ found.items()}
+    for name, s in entries(target):
+        if stat.S_ISREG(s.st_mode) or stat.S_ISDIR(s.st_mode):
+            _flush(target / name)
+        if stat.S_ISREG(s.st_mode) and (
+            name in wrong or not _same(source / name, target / name, advance)
+        ):
+            wrong.add(name)
+            (target / name).unlink()
+    if wrong:
+        raise OSError(f"la copie diffère de l'original ({min(wrong)})")
+
+
+def _same(one: Path, other: Path, advance: Advance) -> bool:
+    with one.open("rb") as left, other.open("rb") as right:
+        while block := left.read(BLOCK):
+            if block != right.read(BLOCK):
+                return False
+            advance(len(block))
+        return not right.read(1)
+
+
+def _quiet_copy(source: Path, target: Path) -> None:
+    mirror(source, target)
+    verify(source, target)
+
+
+def _told_copy(source: Path, target: Path) -> None:
+    total = size(source)
+    for phase, work in (("copie", mirror), ("vérification", verify)):
+        work(source, target, _teller(phase, total))
+
+
+def _teller(phase: str, total: int) -> Advance:
+    done, due = 0, 0.0
+
+    def advance(more: int) -> None:
+        nonlocal done, due
+        done += more
+        if time.monotonic() >= due:
+            due = time.monotonic() + TELL_SECONDS
+            _print(phase=phase, done=min(done, total), total=total)
+
+    return advance
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _mend(directory: Path) -> None:
+    """End a replacement of pg_wal that was cut between its two renamings, or forget it."""
+    if os.path.lexists(directory / NEXT) and not os.path.lexists(directory / "pg_wal"):
+        (directory / NEXT).rename(directory / "pg_wal")
+        _flush(directory)
+    for name in (NEXT, COPY, FORMER) if os.path.lexists(directory / "pg_wal") else ():
+        remove(directory / name)
+
+
+def _replace(directory: Path) -> None:
+    _flush(directory)
+    (directory / "pg_wal").rename(directory / FORMER)
+    (directory / NEXT).rename(directory / "pg_wal")
+    _flush(directory)
+
+
+def _forget_orphans(data: Path, wal: Path) -> None:
+    """Remove the WAL of data directories that are no more."""
+    directories = sorted(data.iterdir())
+    links = (directory / name for directory in directories for name in ("pg_wal", NEXT))
+    # os.path: a folder of another account holds no link of ours.
+    used = {link.readlink() for link in links if os.path.islink(link)}  # noqa: PTH114  # see above
+    # One that was renamed meanwhile was not seen.
+    if directories == sorted(data.iterdir()):
+        for folder in {*wal.iterdir()} - used:
+            remove(folder)
+
+
+def _runs(directory: Path) -> bool:
+    try:
+        number = int((directory / "postmaster.pid").read_text().partition("\n")[0])
+        return Path(f"/proc/{number}/exe").readlink().name == "postgres.distrib"
+    except (OSError, ValueError):
+        return False
+
+
+def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
+    """Put the WAL of a PostgreSQL that does not run on its disk; FORMER is what it was."""
+    directory = data / "pgdata"
+    _mend(directory)
+    _forget_orphans(data, wal)
+    if (directory / "pg_wal").is_dir() and not (directory / "pg_wal").is_symlink():
+        copy(directory / "pg_wal", folder := wal / uuid.uuid4().hex)
+        (directory / NEXT).symlink_to(folder)
+        _replace(directory)
+
+
+def place_wal(data: Path = DATA, wal: Path = WAL) -> None:
+    """Do so before PostgreSQL starts; until `invoke up` has given it the disk, leave it."""
+    with _locked(wal):
+        if os.access(wal, os.W_OK) and not _runs(data / "pgdata"):
+            link_wal(data, wal, _quiet_copy)
+            remove(data / "pgdata" / FORMER)
+
+
+def unlink_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
+    """Copy each data directory's WAL back into it; the disk keeps what it had."""
+    for directory in sorted(data.iterdir()):
+        if directory.is_symlink() or not directory.is_dir():
+            continue
+        _mend(directory)
+        link = directory / "pg_wal"
+        if link.is_symlink() and link.readlink().parent == wal and link.is_dir():
+            copy(link.readlink(), directory / COPY)
+            (directory / COPY).rename(directory / NEXT)
+            _replace(directory)
+            remove(directory / FORMER)
+
+
+def _print(**row: object) -> None:
+    print(json.dumps({"at": time.time(), **row}), flush=True)
+
+
+def main(order: str, one: Path, other: Path) -> None:
+    """Carry out one order on two folders."""
+    try:
+        if order == "measure":
+            disk = os.statvfs(other)
+            _print(error="", size=size(one), free=disk.f_bavail * disk.f_frsize)
+            return
+        with _locked(other):
+            if order == "copy":
+                _told_copy(one, other)
+            else:
+                {"link": link_wal, "unlink": unlink_wal}[order](one, other, _told_copy)
+        _print(error="")
+    except OSError as error:
+        _print(error=str(error))
+
+
+if __name__ == "__main__":
+    if sys.argv[1:]:
+        main(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3]))
+    else:
+        try:
+            place_wal()
+        except OSError as failure:
+            sys.exit(f"Le WAL n'a pas pu être mis sur son disque : {failure}")

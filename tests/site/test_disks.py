@@ -1,0 +1,145 @@
+"""A running cluster goes to loop devices and back, by `invoke up`."""
+
+import json
+import os
+
+import pytest
+
+from citadelle.apply import lifecycle
+from citadelle.base.progress import wait_until
+from citadelle.clients import connect, engine
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.prometheus import Prometheus
+from citadelle.model import places
+from citadelle.model.cluster import Cluster
+from citadelle.prove.audit import containers
+from citadelle.prove.audit.reads import fresh
+from tests.operator import invoke
+from tests.site import _loops
+
+pytestmark = [
+    pytest.mark.disruptive,
+    pytest.mark.skipif(os.geteuid() != 0, reason="monter un disque demande root"),
+]
+# For several nodes, one after the other.
+SECONDS = 900
+ROWS = "SELECT count(*) FROM public.disques"
+
+
+def succeed(cluster, *task):
+    """Run a task, and return what it said."""
+    done = invoke(cluster.home, *task, seconds=SECONDS)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def refused(cluster, *task):
+    """Run one that must fail, and return what it said on one line."""
+    done = invoke(cluster.home, *task, seconds=SECONDS)
+    assert done.returncode, done.stdout
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def rows(cluster):
+    """Return how many of the test's rows an application reads."""
+    with connect.connection(cluster, "pooled") as pooled:
+        return pooled.execute(ROWS).fetchone()[0]
+
+
+@pytest.fixture(scope="module")
+def loops(tmp_path_factory):
+    """One for the data of a node, one for its WAL, one for the rest."""
+    folder = tmp_path_factory.mktemp("disques")
+    with (
+        _loops.disk(folder, "donnees", 4096) as data,
+        _loops.disk(folder, "wal", 4096) as wal,
+        _loops.disk(folder, "reste", 8192) as rest,
+    ):
+        yield data, wal, rest
+
+
+@pytest.fixture(scope="module")
+def moved(arena, loops):
+    """The cluster with its primary, a member of etcd and the repository moved; and that node."""
+    data, wal, rest = (str(disk.path) for disk in loops)
+    node, before = Patroni(arena).require_leader(), arena.home.machines.read_text()
+    with connect.connection(arena, "rw") as rw:
+        rw.execute("CREATE TABLE public.disques AS SELECT generate_series(1, 1000) n")
+    changes = {
+        node: {"disks": {"data": data, "wal": wal, "logs": rest}},
+        "etcd3": {"disks": {"data": rest}},
+        "backup1": {"disks": {"repository": rest}},
+    }
+    arena.home.machines.write_text(places.fill(before, changes))
+    try:
+        (loops[1].path / "paie.xls").touch()
+        assert "d'autres données (paie.xls)" in refused(arena, "up")
+        (loops[1].path / "paie.xls").unlink()
+        assert not json.loads(succeed(arena, "plan", "--json"))["outage"]
+        succeed(arena, "up")
+        yield Cluster.load(arena.home), node
+    finally:
+        arena.home.machines.write_text(before)
+        succeed(arena, "up")
+        succeed(arena, "disks.forget", "--yes")
+    assert rows(arena) == 1000
+    assert not [path for disk in loops for path in disk.path.glob(arena.name)]
+    with connect.connection(arena, "rw") as rw:
+        rw.execute("DROP TABLE public.disques")
+
+
+def test_everything_is_on_its_disk_and_measured(moved, loops):
+    """The audit agrees, and the alert has a figure for each path."""
+    (cluster, node), (data, wal, rest) = moved, (disk.path / moved[0].name for disk in loops)
+    controls = [c for c in containers.CONTROLS if c.identifier in ("CT-11", "CT-12", "CT-23")]
+    wanted = {f"/var/lib/disques/{v}" for v in (f"wal-{node}", f"log-{node}", "data-etcd3")}
+
+    def unmeasured():
+        found = Prometheus(cluster).query("node_filesystem_avail_bytes")
+        return ", ".join(wanted - {row["mountpoint"] for row in found}) or None
+
+    assert rows(cluster) == 1000
+    assert (data / f"data-{node}/pgdata/pg_wal").is_symlink()
+    assert [*wal.glob(f"wal-{node}/*/0000*")]
+    assert (rest / "backup-backup1/main/backup.info").exists()
+    assert [found.seen for c in controls if not (found := c.check(fresh(cluster))).ok] == []
+    wait_until(unmeasured, "Mesures", 60)
+
+
+def test_copied_again_promoted_and_backed_up(moved, loops):
+    """Patroni's own reinit gives it a WAL on its disk again, with which it leads."""
+    (cluster, node), wal = moved, loops[1].path / moved[0].name / f"wal-{moved[1]}"
+    if Patroni(cluster).leader() == node:
+        succeed(cluster, "switchover")
+    before = [*wal.iterdir()]
+    succeed(cluster, "patronictl", "--arguments", f"reinit {cluster.name} {node} --force --wait")
+    lifecycle.wait_settled(cluster)
+    succeed(cluster, "switchover", "--to", node)
+    succeed(cluster, "backup")
+
+    assert len(after := [*wal.iterdir()]) == 1
+    assert after != before
+    assert Patroni(cluster).leader() == node
+    assert rows(cluster) == 1000
+
+
+def test_down_then_up_without_a_disk(moved, loops):
+    """Nothing is left to prune; the others serve, and that node writes nothing to the root disk."""
+    (cluster, node), data = moved, loops[0]
+    if Patroni(cluster).leader() == node:
+        succeed(cluster, "switchover")
+    succeed(cluster, "down")
+    dangling = engine.docker("volume", "ls", "-qf", "dangling=true", "-f", f"name={cluster.name}_")
+    assert [
+        name for name in dangling.split() if "_conf-" not in name and "_gauge" not in name
+    ] == []
+    data.unmount()
+    try:
+        assert f"{node} ne démarre pas" in refused(cluster, "up")
+        assert Patroni(cluster).leader() not in (None, node)
+        assert [*data.path.iterdir()] == []
+    finally:
+        data.mount()
+    succeed(cluster, "up")
+
+    assert rows(cluster) == 1000

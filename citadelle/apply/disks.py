@@ -136,7 +136,9 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> 
 def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
     """Make the volume that will have the former files of another, and return its name."""
     name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
-    disks.add(cluster, store.machine, name, place)
+    # The volume first: it is how its folder is found again.
+    store.create(name, place, labels(cluster))
+    store.make(name, place)
     keeper.hold(cluster, store.machine, stopping=True)
     return name
 

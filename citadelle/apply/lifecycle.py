@@ -113,7 +113,7 @@ def _up_without(
     left = {*spare, *(left - {*cluster.topology.holders})}
     after = "Les autres nœuds tournent."
     try:
-        prepare(cluster, steps, left)
+        prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
         if restoring.node(cluster) not in absent:
             restoring.refuse(cluster)
         with steps.step("PostgreSQL : primaire"):
@@ -124,8 +124,10 @@ def _up_without(
     raise CitadelleError("\n".join([*absent.values(), after]))
 
 
-def prepare(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None:
-    """Bring up everything but PostgreSQL, and deliver its files."""
+def prepare(
+    cluster: Cluster, steps: Steps, spare: Collection[str] = (), down: Sequence[str] = ()
+) -> None:
+    """Bring up everything but PostgreSQL, and deliver its files; etcd may have members ``down``."""
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
     install(cluster, steps, may_stop=True)
@@ -133,14 +135,14 @@ def prepare(cluster: Cluster, steps: Steps, spare: Collection[str] = ()) -> None
     with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
         start(cluster, *_before_patroni(cluster.topology), spare=spare)
     with steps.step("Quorum d'etcd, authentification"):
-        etcd.wait_quorum(cluster)
+        etcd.wait_quorum(cluster, down)
         if etcd_users.is_blank(cluster):
             # A Patroni that still runs refuses an etcd that is younger than the one it knew.
             stop_postgres(cluster)
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
         applied.record(cluster)
-    install_postgres(cluster, steps)
+    install_postgres(cluster, steps, whole=not down)
 
 
 def _running(cluster: Cluster) -> set[str]:
@@ -244,10 +246,10 @@ def have_images(cluster: Cluster, steps: Steps) -> None:
     image_build.send(cluster, steps)
 
 
-def install_postgres(cluster: Cluster, steps: Steps) -> None:
-    """Deliver PostgreSQL's files once Patroni has accepted them; its validator asks etcd."""
+def install_postgres(cluster: Cluster, steps: Steps, *, whole: bool = True) -> None:
+    """Deliver PostgreSQL's files once Patroni has accepted them; it must find etcd ``whole``."""
     with steps.step("Configurations validées par Patroni, et livrées"):
-        if pending := {*delivery.pending(cluster)} & {*cluster.pg}:
+        if whole and (pending := {*delivery.pending(cluster)} & {*cluster.pg}):
             validate.patroni(cluster, pending)
         else:
             validate.settings(cluster)

@@ -156,12 +156,12 @@ def alarms(cluster: Cluster) -> list[str]:
     return [first.problem] if first and first.alarm else []
 
 
-def wait_quorum(cluster: Cluster) -> None:
-    """Wait until every member is healthy and one leads."""
+def wait_quorum(cluster: Cluster, but: Sequence[str] = ()) -> None:
+    """Wait until every member ``but`` some is healthy, and one leads."""
     client = Etcd(cluster)
 
     def missing() -> str | None:
-        members = client.members()
+        members = [member for member in client.members() if member.name not in but]
         if all(m.healthy for m in members) and sum(m.leader for m in members) == 1:
             return None
         if alarmed := next((m for m in members if m.alarm), None):

@@ -28,7 +28,7 @@ NUMBERS = range(1, 10)
 NODE = re.compile(rf"({'|'.join(KINDS)})[1-9]")
 MAX_PRIORITY = 1000
 # By kind of node, what may have a dedicated disk, and the volumes that go there.
-DISKS = {
+DISKS: dict[str, dict[str, tuple[str, ...]]] = {
     "etcd": {"data": ("data",)},
     "pg": {"data": ("data",), "wal": ("wal",), "logs": ("log",)},
     "backup": {"repository": ("archive", "backup", "drill")},

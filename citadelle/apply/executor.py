@@ -115,6 +115,16 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
     return found
 
 
+def _begin(roll: Roll, scope: Scope, *, strays: bool) -> Plan:
+    """Return the plan, once a move of disk that was cut short is finished."""
+    found = prepare(roll.cluster, scope, strays=strays)
+    if not found.online and disks.resume(roll.cluster, roll.steps):
+        found = prepare(roll.cluster, scope, strays=strays)
+    if not found.of(Kind.ADD):
+        journal.refuse(roll.cluster.home, "Changer le cluster")
+    return found
+
+
 def run(
     roll: Roll, scope: Scope = PENDING, approve: Approve = rolling_only, *, strays: bool = False
 ) -> Status | None:
@@ -127,11 +137,7 @@ def run(
             failed. Run again, it goes on from what it finds.
     """
     cluster = roll.cluster
-    found = prepare(cluster, scope, strays=strays)
-    if not found.online and disks.resume(cluster, roll.steps):
-        found = prepare(cluster, scope, strays=strays)
-    if not found.of(Kind.ADD):
-        journal.refuse(cluster.home, "Changer le cluster")
+    found = _begin(roll, scope, strays=strays)
     changed: dict[str, None] = {}
     new_directory = directory.changes(found)
     for _ in range(ROUNDS):
@@ -169,7 +175,6 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
         roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
     roll.notes += found.observed.lost
-    disks.tidy(cluster)
     if not applied.conflict(cluster, found.observed.record):
         applied.record(cluster)
     if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
@@ -179,8 +184,10 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         mixed = any(action.target in cluster.pg for action in left)
         stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
         state = pool.submit(status.observe, cluster, health)
+        tidied = pool.submit(disks.tidy, cluster)
         etcd_users.ensure_auth(cluster)
         lifecycle.wait_entrances(cluster)
+    tidied.result()
     done, saved = len(steps.durations), state.result().saved
     if not mixed and not (
         saved and saved.backups and saved.backups[-1].version == cluster.settings.pg_major

@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from jinja2 import UndefinedError
+
 from citadelle.apply import applied, desired, observed
 from citadelle.apply.actions import Action, Change, Kind
 from citadelle.apply.desired import Desired
@@ -92,7 +94,7 @@ def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
     if change.name not in FIELDS:
         return
     # An old value may be a secret's stand-in, or make no sense beside the new ones.
-    with suppress(ValueError, OSError, CitadelleError):
+    with suppress(ValueError, LookupError, OSError, CitadelleError, UndefinedError):
         old = FIELDS[change.name].metadata["parse"](change.old)
         other = desired.of(
             cluster.with_settings(**{change.name.lower(): old}), found.observed.edition

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import gzip
+import hashlib
 import io
 import json
+import shutil
 import tarfile
+import tempfile
+import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
+from citadelle.deploy.secret_scan import GZIP, ZSTD
 
 _INDEX = "manifest.json"
 # How many links a layer's path may go through: docker save needs one.
@@ -35,28 +41,40 @@ def pack(folder: Path, target: Path, name: str, moment: int) -> None:
                 archive.addfile(member, content)
 
 
-def rewrite_images(saved: Path, target: Path) -> None:
+def rewrite_images(saved: Path, target: Path) -> dict[str, str]:
     """Rewrite what ``docker save`` wrote: each layer once, by its digest, in a fixed order.
 
     The engine dates the members, and orders images, and layers that several images share, as
     a map iterates: two archives of the same images differ. ``docker load`` reads paths from
-    manifest.json, so any layout does; configurations, which the identifiers are the digests
-    of, are kept byte for byte.
+    manifest.json, so any layout does. Configurations are kept byte for byte, and layers as the
+    configurations name them, uncompressed: either image store gives the same archive.
+
+    Returns:
+        The digest of each image's configuration, by name. It is the same on every engine, which
+        the engine's own identifier is not: containerd's store gives that of a manifest.
 
     Raises:
         CitadelleError: the archive is not what ``docker save`` writes.
     """
     try:
         with tarfile.open(saved) as old, tarfile.open(target, "w") as new:
-            _rewrite(old, new)
-    except (tarfile.TarError, KeyError, ValueError) as error:
+            return _rewrite(old, new, target.parent)
+    except (
+        tarfile.TarError,
+        KeyError,
+        ValueError,
+        EOFError,
+        gzip.BadGzipFile,
+        zlib.error,
+    ) as error:
         raise CitadelleError(
             f"Archive d'images incomprise ({error}) : moteur inconnu, ou archive abîmée."
         ) from None
 
 
-def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile) -> None:
+def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile, scratch: Path) -> dict[str, str]:
     images = json.loads(_read(old, _INDEX))
+    identifiers: dict[str, str] = {}
     configurations: dict[str, bytes] = {}
     layers: dict[str, str] = {}
     for image in sorted(images, key=lambda one: cast("list[str]", one["RepoTags"])):
@@ -66,13 +84,29 @@ def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile) -> None:
         image["Layers"] = [_layer(one) for one in digests]
         image["Config"] = f"{Path(image['Config']).name.removesuffix('.json')}.json"
         configurations[image["Config"]] = raw
+        identifiers |= dict.fromkeys(image["RepoTags"], f"sha256:{hashlib.sha256(raw).hexdigest()}")
     for name, raw in sorted(configurations.items()):
         _add(new, name, len(raw), io.BytesIO(raw), 0o644)
     for one, path in sorted(layers.items()):
-        member = _file(old, path)
-        _add(new, _layer(one), member.size, _content(old, member), 0o644)
+        _add_layer(new, _layer(one), _content(old, _file(old, path)), scratch)
     index = _index(images)
     _add(new, _INDEX, len(index), io.BytesIO(index), 0o644)
+    return identifiers
+
+
+def _add_layer(new: tarfile.TarFile, name: str, layer: IO[bytes], scratch: Path) -> None:
+    """Add a layer uncompressed; containerd's store saves it as it was built or pulled."""
+    head = layer.read(len(ZSTD))
+    layer.seek(0)
+    if head == ZSTD:
+        raise ValueError("couche compressée par zstd, prenez une autre BASE_IMAGE")
+    with tempfile.TemporaryFile(dir=scratch) as plain:
+        if head.startswith(GZIP):
+            shutil.copyfileobj(gzip.GzipFile(fileobj=layer), plain)
+            layer = plain
+        size = layer.seek(0, io.SEEK_END)
+        layer.seek(0)
+        _add(new, name, size, layer, 0o644)
 
 
 def _index(images: Iterable[Mapping[str, Any]]) -> bytes:

@@ -23,8 +23,7 @@ def sources(topology: Topology, base: str) -> dict[str, str]:
 
 def size(topology: Topology, base: str) -> int:
     """Return at least the archive's size, in bytes: every image's own layers, and the base."""
-    found = engine.inspect("image", *sources(topology, base).values())
-    *stages, bottom = (int(one["Size"]) for one in found)
+    *stages, bottom = map(images.size, sources(topology, base).values())
     return bottom + sum(one - bottom for one in stages)
 
 
@@ -46,12 +45,15 @@ def save(topology: Topology, base: str, folder: Path) -> None:
         finally:
             if left := images.known().intersection(names.values()):
                 engine.docker("image", "rm", *left)
-        rewrite_images(raw, folder / ARCHIVE)
+        identifiers = rewrite_images(raw, folder / ARCHIVE)
         raw.unlink()
-        found = engine.inspect("image", *sources(topology, base).values())
         rows = {
-            stage: {"name": names[stage], "id": one["Id"], "size": one["Size"]}
-            for stage, one in zip(names, found, strict=True)
+            stage: {
+                "name": names[stage],
+                "id": identifiers[names[stage]],
+                "size": images.size(name),
+            }
+            for stage, name in sources(topology, base).items()
         }
         text = json.dumps(rows, indent=1) + "\n"
         (folder / LISTING).write_text(text, encoding="utf-8")

@@ -52,22 +52,24 @@ def look(cluster: Cluster, steps: Steps) -> News:
     image_build.take_running(cluster, steps)
     running, ready = _running(cluster), images.ready(cluster.topology)
     behind = bool(ready) and not _tags(running) <= _tags(ready.values())
-    best = ready or {_stage(image): image for image in running}
+    best = ready or {_stage(image): image for image in sorted(running)}
     with steps.step("Paquets des images"):
         held = packages.installed_in({*running, *best.values()})
     with steps.step("Versions que Debian propose"):
         newer = _newer(best, held, alone=not behind)
     if running and ready and not (newer or behind):
-        freshness.confirm(cluster.home, running.values())
+        # Of every machine: each image store has its own identifier for the same image.
+        used = containers.images(cluster.topology, containers.inspected(cluster))
+        freshness.confirm(cluster.home, used)
     found = changes(running if behind else best.values(), best, held, newer)
     return News(found, outdated=bool(newer) or not ready, behind=behind)
 
 
-def _running(cluster: Cluster) -> dict[str, str]:
-    """Return the images that the cluster's containers were made from, and their identifiers."""
+def _running(cluster: Cluster) -> set[str]:
+    """Return the images that the cluster's containers were made from."""
     found = containers.inspected(cluster)
     return {
-        str(found[name]["Config"]["Image"]): str(found[name]["Image"])
+        str(found[name]["Config"]["Image"])
         for name in cluster.topology.container_names
         if name in found
     }

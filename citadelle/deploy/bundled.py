@@ -40,5 +40,5 @@ def require_same(image: str, verified: Mapping[str, str]) -> str:
 
 def origin(image: Mapping[str, Any]) -> str | None:
     """Return the identifier of the bundle's image that this one was made from, if it was."""
-    labels: Mapping[str, str] = image["Config"]["Labels"] or {}
+    labels: Mapping[str, str] = image["Config"].get("Labels") or {}
     return labels.get("fr.citadelle.bundle")

@@ -151,7 +151,8 @@ def _make(
                 _wheels(cluster.topology, base, _labels(cluster))
             elif stage in stages:
                 image = images.name(cluster.topology, stage, edition)
-                _build(stage, arguments, f"--tag={image}", *_marks(labels), *options)
+                with images.naming(image, taken=NO_CACHE in options) as named:
+                    _build(stage, arguments, named, *_marks(labels), *options)
             elif NO_CACHE not in options:
                 # Into the builder's cache, once: the images that need it share its layers.
                 _build(stage, arguments)
@@ -222,10 +223,10 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
         own = engine.inspect("image", *({mine} & present))
         if own and origin == bundled.origin(own[0]):
             continue
-        with steps.step(f"Image {stage}, du bundle"):
+        with steps.step(f"Image {stage}, du bundle"), images.naming(mine, taken=bool(own)) as named:
             marks = _marks({**_labels(cluster), "bundle": origin})
             source = f"FROM {brought[stage]}\n".encode()
-            engine.docker("build", f"--tag={mine}", *marks, "-", stdin=source)
+            engine.docker("build", named, *marks, "-", stdin=source)
 
 
 def _marks(labels: dict[str, str]) -> list[str]:

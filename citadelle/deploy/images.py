@@ -7,7 +7,9 @@ The tag is the digest of what this project puts in, then the *edition* of Debian
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from citadelle.base import files
@@ -125,10 +127,31 @@ def known() -> set[str]:
     return set(engine.docker("image", "ls", "--format", "{{.Repository}}:{{.Tag}}").split())
 
 
+@contextmanager
+def naming(image: str, *, taken: bool) -> Iterator[str]:
+    """Yield the option by which a build gives its image a name, which another may have ``taken``.
+
+    With containerd's store, `build --tag` removes that other one even while containers run it
+    (Docker 28.5), and commands start their tools from it; `image tag` leaves it, without a name.
+    """
+    if not taken:
+        yield f"--tag={image}"
+        return
+    with tempfile.TemporaryDirectory() as scratch:
+        built = Path(scratch) / "image"
+        yield f"--iidfile={built}"
+        engine.docker("image", "tag", built.read_text(encoding="ascii").strip(), image)
+
+
 def sizes(topology: Topology) -> dict[str, int]:
     """Return the size of each image, in bytes (layers that images share count in each)."""
-    found = engine.inspect("image", *(name(topology, stage) for stage in STAGES))
-    return dict(zip(STAGES, (int(image["Size"]) for image in found), strict=True))
+    return {stage: size(name(topology, stage)) for stage in STAGES}
+
+
+def size(image: str) -> int:
+    """Return an image's size unpacked; with containerd's store, `inspect` gives it compressed."""
+    layers = engine.docker("image", "history", "--human=false", "--format={{.Size}}", image)
+    return sum(map(int, layers.split()))
 
 
 def latest_edition(topology: Topology, present: set[str] | None = None) -> str:

@@ -32,10 +32,10 @@ class Images:
     base: str
     names: tuple[str, ...]
 
-    def identifiers(self) -> dict[str, str]:
-        """Return the identifier of each image."""
-        found = engine.inspect("image", *self.names)
-        return {name: one["Id"] for name, one in zip(self.names, found, strict=True)}
+    def identifiers(self, folder: Path) -> dict[str, str]:
+        """Return the digest of each image's configuration, which no image store changes."""
+        engine.docker("save", f"--output={folder / 'brut'}", *self.names)
+        return archives.rewrite_images(folder / "brut", folder / "net")
 
     def remove(self) -> None:
         """Take them away from the engine, layers included."""
@@ -80,12 +80,12 @@ def test_two_archives_are_the_same(images: Images, tmp_path: Path) -> None:
 
 def test_loaded_images_are_the_same(images: Images, tmp_path: Path) -> None:
     """The engine gives them the names and the identifiers that they had."""
-    before = images.identifiers()
+    before = images.identifiers(tmp_path)
     archive = images.rewritten(tmp_path / "1", images.names)
     images.remove()
     engine.docker("load", f"--input={archive}")
 
-    assert images.identifiers() == before
+    assert images.identifiers(tmp_path) == before
 
 
 def test_loaded_image_is_whole(images: Images, tmp_path: Path) -> None:

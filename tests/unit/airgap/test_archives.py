@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gzip
+import hashlib
 import io
 import json
 import tarfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -17,7 +20,9 @@ LAYERS = {BASE: b"du fond" * 100, TOP: b"du dessus" * 100}
 IMAGES = {"base:1": [BASE], "role:1": [BASE, TOP]}
 
 
-def saved(path: Path, order: list[str], mtime: int, owner: str) -> Path:
+def saved(
+    path: Path, order: list[str], mtime: int, owner: str, stored: Callable[[bytes], bytes] = bytes
+) -> Path:
     """Write what an old engine saves: a layer once, links to it, any order, any date.
 
     ``owner`` is the image whose folder holds the shared layer itself.
@@ -31,7 +36,7 @@ def saved(path: Path, order: list[str], mtime: int, owner: str) -> Path:
         members[config] = json.dumps(configuration).encode()
         paths = [f"{name}{number}/layer.tar" for number in range(len(IMAGES[image]))]
         for path_, layer in zip(paths, IMAGES[image], strict=True):
-            members[path_] = LAYERS[layer]
+            members[path_] = stored(LAYERS[layer])
         if image != owner:
             members[paths[0]] = f"../{owner.partition(':')[0]}0/layer.tar"
         index.append({"Config": config, "RepoTags": [image], "Layers": paths})
@@ -61,6 +66,36 @@ def test_same_images_give_the_same_bytes(tmp_path: Path) -> None:
     second = rewritten(tmp_path, order=["role:1", "base:1"], mtime=2, owner="role:1")
 
     assert first == second
+
+
+def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
+    """Containerd's store saves a layer as it has built it."""
+    plain = rewritten(tmp_path, order=[*IMAGES], mtime=1, owner="base:1")
+    compressed = saved(tmp_path / "brut", [*IMAGES], 1, "base:1", gzip.compress)
+    archives.rewrite_images(compressed, tmp_path / "net")
+
+    assert (tmp_path / "net").read_bytes() == plain
+
+
+@pytest.mark.parametrize("start", [b"\x28\xb5\x2f\xfd", b"\x1f\x8b"], ids=["zstd", "broken gzip"])
+def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
+    """It could not be searched for secrets."""
+    saved(tmp_path / "brut", [*IMAGES], 1, "base:1", lambda layer: start + layer)
+
+    with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
+        archives.rewrite_images(tmp_path / "brut", tmp_path / "net")
+
+
+def test_images_are_identified_by_their_configuration(tmp_path: Path) -> None:
+    """That is what airgap-install finds in the archive, whatever the two engines."""
+    found = archives.rewrite_images(
+        saved(tmp_path / "brut", [*IMAGES], 1, "base:1"), tmp_path / "net"
+    )
+    with tarfile.open(tmp_path / "net") as archive:
+        digest = hashlib.sha256(archive.extractfile("role.json").read()).hexdigest()
+
+    assert found.keys() == IMAGES.keys()
+    assert found["role:1"] == f"sha256:{digest}"
 
 
 def test_nothing_is_lost(tmp_path: Path) -> None:

@@ -113,7 +113,11 @@ def devices(_: Expected, found: Inspect) -> Iterator[str]:
 def mounts(expected: Expected, found: Inspect) -> Iterator[str]:
     """Yield a mount that is not one of the container's own volumes, or not mounted as it must."""
     host = found["HostConfig"]
-    if host["Binds"] or host["VolumesFrom"]:
+    # Newer versions of Compose ask for named volumes there too: name:place:mode.
+    named = {(m["Name"], m["Destination"]) for m in found["Mounts"] if m["Type"] == "volume"}
+    if host["VolumesFrom"] or any(
+        tuple(b.split(":")[:2]) not in named for b in host["Binds"] or []
+    ):
         yield "répertoire de la machine ou volumes d'un autre conteneur montés"
     for mount in found["Mounts"]:
         if mount["Type"] not in ("volume", "tmpfs"):
@@ -179,10 +183,11 @@ def image(expected: Expected, found: Inspect) -> Iterator[str]:
 
 def described(found: Inspect) -> Iterator[str]:
     """Yield an unlisted variable or label of a container or an image; the name, not the value."""
-    for variable in found["Config"]["Env"] or []:
+    # Docker 29 leaves out what is empty in an image.
+    for variable in found["Config"].get("Env") or []:
         if (name := variable.partition("=")[0]) not in VARIABLES:
             yield f"variable d'environnement inattendue : {name}"
-    for label in found["Config"]["Labels"] or {}:
+    for label in found["Config"].get("Labels") or {}:
         if not label.startswith(LABELS):
             yield f"étiquette inattendue : {label}"
 

@@ -115,7 +115,7 @@ def _images(cluster: Cluster) -> Finding:
 def _bases(cluster: Cluster) -> Finding:
     """Judge what the images say that they were built upon: one base, known by its digest."""
     names = sorted({row.image for row in expected(cluster.topology)})
-    labels = [image["Config"]["Labels"] or {} for image in engine.inspect("image", *names)]
+    labels = [image["Config"].get("Labels") or {} for image in engine.inspect("image", *names)]
     found = {labels.get("fr.citadelle.base", "base inconnue") for labels in labels}
     faults = sorted(base for base in found if len(found) > 1 or "@sha256:" not in base)
     command = f"docker image inspect --format '{{{{json .Config.Labels}}}}' {' '.join(names)}"

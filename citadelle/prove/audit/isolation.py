@@ -82,7 +82,7 @@ def inspected(cluster: Cluster) -> dict[str, dict[str, Any]]:
 
 def outside() -> Outside | None:
     """Return a place beyond this machine that answers it, or refuses: its router, its resolver."""
-    hosts = dict.fromkeys((*_routers(), *_resolvers()))
+    hosts = [host for host in dict.fromkeys((*_routers(), *_resolvers())) if not _own(host)]
     places = [(host, port) for host in hosts for port in OUTSIDE_PORTS]
     with ThreadPoolExecutor(len(places) or 1) as pool:
         answered = pool.map(lambda place: _answers(*place), places)
@@ -103,6 +103,16 @@ def _resolvers() -> Iterator[str]:
     rows = (line.split() for line in RESOLVERS.read_text().splitlines())
     found = (row[1] for row in rows if row[:1] == ["nameserver"] and len(row) > 1)
     return (host for host in found if not host.startswith("127."))
+
+
+def _own(host: str) -> bool:
+    """Tell whether an address is this machine's: its own resolver, a route without a router."""
+    try:
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            probe.connect((host, REFUSED_PORT))  # sends nothing: the kernel only chooses a source
+            return host in ("0.0.0.0", probe.getsockname()[0])  # noqa: S104  # nothing listens
+    except OSError:
+        return False
 
 
 def _answers(host: str, port: int) -> bool:
@@ -139,9 +149,12 @@ def got_out(said: str) -> bool:
 
 
 def unproven(rows: Iterable[Expected], networks: dict[str, dict[str, Any]]) -> Iterator[str]:
-    """Yield the containers that nothing but a trial would show to be closed in."""
+    """Yield the containers that nothing but a trial would show to be closed in.
+
+    Not for the network that is meant to lead out: `filter_faults` tries everybody who is on it.
+    """
     for row in rows:
-        for network in sorted(row.networks):
+        for network in sorted(row.networks - {OUTGOING}):
             found = networks[network]
             if not found["Internal"] and found["Options"].get(MASQUERADE) != "false":
                 yield f"{row.name} : {network} a une sortie"

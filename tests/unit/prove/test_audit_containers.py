@@ -134,6 +134,8 @@ DOCTORED: dict[str, tuple[str, Any, str]] = {
         "socket du moteur montée",
     ),
     "directory of the machine": ("Mounts", [BIND], "bind /etc"),
+    "directory as a bind": ("HostConfig.Binds", ["/etc:/etc/citadelle:ro"], "répertoire de la"),
+    "unknown volume as a bind": ("HostConfig.Binds", ["autre:/opt:rw"], "répertoire de la"),
     "other containers' volumes": ("HostConfig.VolumesFrom", ["autre"], "d'un autre conteneur"),
     "missing volume": ("Mounts", [], "volume manque"),
     "writable elsewhere": ("HostConfig.Tmpfs", {"/opt": ""}, "/opt"),
@@ -180,6 +182,17 @@ def test_doctored_container_is_reported(path: str, value: object, words: str) ->
     (found[section] if section else found)[key] = value
 
     assert any(words in fault for fault in said(row, found))
+
+
+@every_container
+def test_own_volumes_named_as_binds_are_silent(name: str) -> None:
+    """That is how Compose 2.40 asks the engine for them."""
+    found = sound(ROWS[name])
+    found["HostConfig"]["Binds"] = [
+        f"{volume}:{place}:ro" for volume, place, _ in ROWS[name].mounts
+    ]
+
+    assert said(ROWS[name], found) == []
 
 
 def test_conf_volume_must_be_read_only() -> None:

@@ -81,4 +81,18 @@ def test_without_a_trial_an_open_network_is_reported(name: str) -> None:
     """On a machine with no neighbour that answers, the engine's flags decide."""
     networks = {n: network(n) | {"Internal": False, "Options": {}} for n in NETWORKS}
     faults = list(isolation.unproven([ROWS[name]], networks))
-    assert len(faults) == len(ROWS[name].networks)
+    assert len(faults) == len(ROWS[name].networks - {isolation.OUTGOING})
+
+
+def test_without_a_trial_a_sound_cluster_is_silent() -> None:
+    """Who sends alerts is on the network that leads out: its filter is tried, not the flags."""
+    assert list(isolation.unproven(ROWS.values(), {n: network(n) for n in NETWORKS})) == []
+
+
+def test_this_machine_is_not_outside(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A default route without a router, a resolver of its own: it would answer itself."""
+    monkeypatch.setattr(isolation, "_routers", lambda: ["0.0.0.0"])  # noqa: S104  # as in /proc
+    monkeypatch.setattr(isolation, "_resolvers", lambda: ["127.0.0.1"])
+    monkeypatch.setattr(isolation, "_answers", lambda *_: True)
+
+    assert isolation.outside() is None

@@ -21,7 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, images, reloadable, render
-from citadelle.model import credentials, endpoints, tuning
+from citadelle.model import credentials, endpoints, open_files, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.flows import outside, published
 from citadelle.model.located import Located, Machine
@@ -75,6 +75,7 @@ def file(
         kind_of=kind_of,
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
+        open_files=open_files.limits(topology),
         outside=partial(outside, topology),
         ports={node: _published(topology, node) for node in topology.nodes},
     )

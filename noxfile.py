@@ -174,6 +174,12 @@ def airgap(session: nox.Session) -> None:
 
 
 @nox.session(default=False, tags=["cluster"])
+def engine(session: nox.Session) -> None:
+    """Docker de Debian testing, magasin containerd : up, failover, audit, bundles aller-retour."""
+    _layer(session, "engine", "--durations=8")
+
+
+@nox.session(default=False, tags=["cluster"])
 def machines(session: nox.Session) -> None:
     """Plusieurs machines, faites sur place, conduites par SSH : moteurs, images, contrôles."""
     _layer(session, "machines", "-m", "not slow")

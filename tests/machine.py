@@ -2,16 +2,19 @@
 
 It has no network until somebody gives it one.
 
-Its processes share nothing with this machine but the kernel and what is installed in /usr. They
-all die with the first one, whatever happens to the tests: that is what a PID namespace does.
+Its processes share nothing with this machine but the kernel and, unless it has a system of its own,
+what is installed in /usr. They all die with the first one, whatever happens to the tests: that is
+what a PID namespace does.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
 import subprocess
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -30,8 +33,9 @@ SETTINGS = "/run/daemon.json"
 # Hidden as well: this one's checkout, home, containers, and whatever says how names are resolved.
 BOOT = """
 set -eu
-plugged=$1 state=$2 checkout=$3
+plugged=$1 state=$2 checkout=$3 system=$4 settings=$5
 mount --make-rprivate /
+for part in ${system:+etc usr}; do mount --bind -o ro "$system/$part" "/$part"; done
 mkdir -p "$state/docker" "$state/opt"
 mkdir -p /var/lib/docker /opt
 mount --bind "$plugged" /mnt
@@ -41,7 +45,7 @@ mount --bind "$state/opt" /opt
 mount -t tmpfs -o mode=0755 tmpfs /run
 for hidden in "$checkout" /root /home; do mount -t tmpfs -o mode=0700 tmpfs "$hidden"; done
 : > /run/resolv.conf
-echo '{}' > /run/daemon.json
+echo "$settings" > /run/daemon.json
 mount --bind /run/resolv.conf /etc/resolv.conf
 mount -t proc proc /proc
 ip link set lo up
@@ -58,6 +62,10 @@ class Machine:
 
     plugged: Path
     state: Path
+    # The root of another Debian, whose programs it runs instead of this machine's.
+    system: Path | None = field(default=None, kw_only=True)
+    # Its engine's daemon.json.
+    settings: Mapping[str, object] = field(default_factory=dict, kw_only=True)
     # Waits for the machine's first process, through which every other one enters.
     init: subprocess.Popen[str] = field(init=False)
     engine: subprocess.Popen[str] | None = field(default=None, init=False)
@@ -84,7 +92,8 @@ class Machine:
 
     def power_on(self) -> None:
         """Start the first process, and wait until it has laid out what the machine sees."""
-        layout = ["sh", "-c", BOOT, "sh", str(self.plugged), str(self.state), str(ROOT)]
+        places = map(str, (self.plugged, self.state, ROOT, self.system or ""))
+        layout = ["sh", "-c", BOOT, "sh", *places, json.dumps(self.settings)]
         self.init = held(["--mount", "--net", "--pid", "--ipc", "--uts"], layout)
 
     def run(

@@ -19,7 +19,10 @@ HARMLESS = (*LAYERS, "clients", "watch", "security")
 # They share it if it was made for the tests; in the complete run, each starts from a new one.
 DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
 # They bring up their own, once the shared one is gone.
-APART = ("attacks", "lifecycle", "compat", "applications", "machines", "airgap_rpms", "airgap")
+APART = (
+    *("attacks", "lifecycle", "compat", "applications", "machines"),
+    *("airgap_rpms", "airgap", "engine"),
+)
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 
 # By stage, pytest's -m; None leaves it to the session.
@@ -79,5 +82,6 @@ def _impossible() -> dict[str, str]:
         "machines": (root and shutil.which("sshd"), "root et openssh-server"),
         "airgap_rpms": (git and shutil.which("dpkg-scanpackages"), "un clone git et dpkg-dev"),
         "airgap": (root and git, "root et un clone git"),
+        "engine": (root and git and shutil.which("mmdebstrap"), "root, un clone git et mmdebstrap"),
     }
     return {name: what for name, (present, what) in needs.items() if not present}

@@ -1,0 +1,49 @@
+"""Today's Docker in a machine of its own, and a bundle of this checkout installed there."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+
+import pytest
+
+from citadelle.airgap import minisign
+from citadelle.model.cluster import Cluster
+from citadelle.prove import sandbox
+from tests.engine import _bundles, _testing
+from tests.engine._bundles import DIST, KEY, PURPOSE, STATE
+from tests.machine import Machine
+
+
+@pytest.fixture(scope="session")
+def sender() -> Iterator[Cluster]:
+    """The cluster whose images are exported; it never runs."""
+    if os.geteuid() != 0:
+        pytest.exit("Le second moteur demande root (espaces de noms).", returncode=2)
+    found = sandbox.prepare(PURPOSE)
+    minisign.own(KEY)
+    shutil.rmtree(DIST, ignore_errors=True)
+    DIST.mkdir()
+    yield found
+    shutil.rmtree(DIST)  # two gigabytes
+
+
+@pytest.fixture(scope="session")
+def machine(sender: Cluster) -> Iterator[Machine]:
+    """Debian testing without a network, hence without a router; its engine is empty."""
+    found = _testing.machine(sender.settings, DIST, STATE / "testing")
+    try:
+        found.start_engine()
+        yield found
+    finally:
+        found.stop()
+
+
+@pytest.fixture(scope="session")
+def installed(sender: Cluster, machine: Machine) -> str:
+    """Install there a bundle made by this machine's engine; return where it lies."""
+    bundle = _bundles.export(sender, "aller")
+    _bundles.install(machine, bundle)
+    _bundles.invoke(machine, "certs", "build")
+    return bundle

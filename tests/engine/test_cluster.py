@@ -1,0 +1,88 @@
+"""A cluster on today's Docker: it starts, fails over and passes the audit."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from citadelle.prove.audit.run import FAILURES, State
+from tests.engine._bundles import TARGET, invoke, said
+from tests.machine import Machine
+
+# A commit, the primary's pod killed, then the same application through the pooler.
+FAILOVER = """
+import psycopg
+from citadelle.base.progress import wait_until
+from citadelle.base.workspace import home
+from citadelle.clients import connect, engine
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+
+cluster = Cluster.load(home())
+with connect.connection(cluster, "pooled") as session:
+    session.execute("CREATE TABLE kept AS SELECT 42 AS answer")
+before = Patroni(cluster).require_leader()
+engine.docker("kill", *map(cluster.topology.container, (before, f"{before}-gw")))
+
+def refused():
+    try:
+        connect.write(cluster, "pooled")
+    except psycopg.Error as error:
+        return str(error)
+    return None if Patroni(cluster).leader() else "pas de primaire"
+
+wait_until(refused, "Écriture sur le nouveau primaire", 180)
+with connect.connection(cluster, "pooled") as session:
+    (answer,) = session.execute("SELECT answer FROM kept").fetchone()
+print(before, Patroni(cluster).require_leader(), answer)
+"""
+
+
+@pytest.fixture(scope="module")
+def running(machine: Machine, installed: str) -> Iterator[str]:
+    """Bring the cluster up as the operator does; yield what it said."""
+    yield invoke(machine, "up")
+    invoke(machine, "destroy", "--yes")
+
+
+def test_up(machine: Machine, running: str) -> None:
+    """From the bundle's images, in containerd's store; nothing is left to do."""
+    assert "io.containerd.snapshotter" in said(machine, "docker", "info")
+    assert "Prêt en" in running
+    assert "Image de base" not in running
+    assert json.loads(invoke(machine, "plan", "--json"))["actions"] == []
+
+
+@pytest.mark.parametrize("name", ["etcd1", "pg1", "pg1-gw", "haproxy1", "pgbouncer1"])
+def test_open_files(machine: Machine, running: str, name: str) -> None:
+    """More than the 1,024 that this engine gives: PgBouncer alone takes 2,000 clients."""
+    limits = said(machine, "docker", "exec", f"citadelle-{name}", "cat", "/proc/1/limits")
+    (soft,) = re.findall(r"^Max open files +(\d+)", limits, re.MULTILINE)
+
+    assert int(soft) > 2000
+
+
+def test_audit(machine: Machine, running: str) -> None:
+    """No control fails, though the machine has no router and Compose names volumes as binds."""
+    done = machine.run(f"{TARGET}/bootstrap", "invoke", "audit")
+    print(done.stdout)
+    verdicts = json.loads(machine.run("cat", f"{TARGET}/reports/audit.json").stdout)["verdicts"]
+    states = {one["identifier"]: one["state"] for one in verdicts}
+
+    assert [(one["identifier"], one["seen"]) for one in verdicts if one["state"] in FAILURES] == []
+    assert states["CT-11"] == states["CT-15"] == State.CONFORMING
+    assert done.returncode == 0, done.stdout
+
+
+def test_failover(machine: Machine, running: str) -> None:
+    """The primary's pod is killed: another node takes over, with the data; `up` brings it back."""
+    script = f"{TARGET}/bootstrap", "python", "-c", FAILOVER
+    before, after, answer = said(machine, *script).split()[-3:]
+
+    assert before != after
+    assert answer == "42"
+    invoke(machine, "up")
+    assert f"citadelle-{before}" in said(machine, "docker", "ps", "--format={{.Names}}").split()

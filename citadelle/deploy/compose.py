@@ -21,7 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, disks, images, reloadable, render
-from citadelle.model import credentials, directory, endpoints, names, tuning
+from citadelle.model import credentials, directory, endpoints, names, open_files, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.disks import GAUGES, WAL, gauges
 from citadelle.model.flows import outside, published
@@ -81,6 +81,7 @@ def file(
         reserved=reserved,
         load_balancers=LOAD_BALANCERS,
         relay_names=directory.relay_names(topology.settings),
+        open_files=open_files.limits(topology),
         outside=partial(outside, topology),
         told={c.name: names.environment(topology, c) for c in topology.containers},
         hosts={c.name: names.hosts(topology, c) for c in topology.containers},

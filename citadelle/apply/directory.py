@@ -16,7 +16,7 @@ from citadelle.clients import engine, ldap_probe
 from citadelle.clients.confined import Confined
 from citadelle.clients.ldap_probe import Call
 from citadelle.deploy import delivery
-from citadelle.model import directory
+from citadelle.model import directory, names
 from citadelle.model.cluster import Cluster
 
 NOBODY = 65534
@@ -51,14 +51,16 @@ def check(cluster: Cluster, found: Plan) -> None:
         for node in topology.pg
         if (holder := found.observed.containers.get(f"{node}-net")) and holder.started
     }
+    servers = cluster.settings.dns_servers
+    options = ["--log-driver=none", *(f"--dns={server}" for server in servers)]
     problems = {
         f"depuis {machine.name}, " if topology.several else "": Confined(
-            image, f"{cluster.name}_out", NOBODY, options=["--log-driver=none"]
+            image, f"{cluster.name}_out", NOBODY, options=options
         ).run(*_program(), stdin=json.dumps(asked).encode())
         for machine, image in running.items()
     }
     # No image yet. A workstation need not reach what its servers do: `confirm` will tell.
-    if not running and not topology.several:
+    if not (running or topology.several or (servers and names.is_name(asked.address))):
         problems[""] = ldap_probe.problem(asked)
     for where, problem in problems.items():
         if problem:

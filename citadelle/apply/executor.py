@@ -220,7 +220,8 @@ def online(roll: Roll, *, certificates: bool = False) -> None:
     With ``certificates``, deliver and reload those and nothing else.
     """
     cluster = roll.cluster
-    pki.require(cluster)
+    # A leaf that the site must sign again keeps none of the cluster's own from being renewed.
+    (pki.require_own if certificates else pki.require)(cluster)
     found = _plan(cluster, PENDING)
     rolling_only(replace(found, actions=found.of(Kind.REPLACE_ALL)))
     health, watch = found.observed.health, cluster.topology.watch

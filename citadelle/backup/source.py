@@ -56,7 +56,7 @@ class Source:
         """Have the images and the key that read it; no container of the cluster is touched."""
         cluster = self.cluster
         backups.require(cluster.topology)
-        pki.require(cluster)
+        pki.require_own(cluster)
         image_build.take_running(cluster, steps)
         image_build.build(cluster, steps)
         image_build.send(cluster, steps)

@@ -37,6 +37,7 @@ __all__ = [
     "problems",
     "renew",
     "require",
+    "require_own",
     "rows",
     "trust_file",
 ]

@@ -230,11 +230,12 @@ def test_pooler_with_a_closed_port_is_named(cluster: Cluster) -> None:
 
 
 def test_down_keeps_data(cluster: Cluster) -> None:
-    """`down` removes every container and `up` finds the data again."""
+    """`down` leaves only the container that holds the volumes, and `up` finds the data again."""
     with connect.connection(cluster, "rw") as rw:
         rw.execute("CREATE TABLE kept AS SELECT 42 AS answer")
     assert invoke(cluster.home, "down").returncode == 0
-    assert named("container", cluster.name) == []
+    (left,) = named("container", cluster.name)
+    assert left.startswith(f"{cluster.name}_garde-")
     up(cluster.home)
     with connect.connection(cluster, "pooled") as pooled:
         assert pooled.execute("SELECT answer FROM kept").fetchone() == (42,)

@@ -17,12 +17,12 @@ from citadelle.prove.audit.controls import AREAS
 from citadelle.prove.audit.deviations import Deviation
 from citadelle.prove.audit.run import State
 
-ELSEWHERE = (containers.CONTROLS, secrets.CONTROLS)
+ELSEWHERE = (*containers.CONTROLS, *secrets.CONTROLS)
 HERE = [
     pytest.param(area, control, id=control.identifier)
     for area, controls in AREAS
-    if controls not in ELSEWHERE
     for control in controls
+    if control not in ELSEWHERE
 ]
 
 

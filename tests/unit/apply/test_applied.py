@@ -2,16 +2,18 @@
 
 import json
 import shutil
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from citadelle import pki
-from citadelle.apply import applied
+from citadelle.apply import applied, desired, planning
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from tests.unit.apply._model import Model
 
 
 @pytest.fixture
@@ -105,3 +107,20 @@ def test_no_secret_is_remembered(homes, etcd):
     assert [name for name, secret in old.items() if secret.reveal() in text] == []
     assert ("un.autre" in text, "sesame" in text) == (False, False)
     assert [change["name"] for change in etcd[-1].history[-1]["changes"]] == ["APP_PASSWORD"]
+
+
+def test_bucket_is_given_up_with_its_secret(homes, etcd):
+    """The former address, without its secret, is a cluster that cannot be rendered."""
+    home = homes[0]
+    bucket = {"ADDRESS": "192.0.2.9", "NAME": "s3.test", "BUCKET": "copies", "KEY": "compte"}
+    bucket |= {"SECRET": env.draw(), "CA": "build/pki/server/ca.crt"}
+    apply(home, **{f"BACKUP_S3_{name}": value for name, value in bucket.items()})
+    seen = Model(desired.of(Cluster.load(home))).observe()
+    seen = replace(seen, record=etcd[-1])
+    env.change(home, {"BACKUP_S3_ADDRESS": "", "BACKUP_S3_SECRET": ""})
+    wanted = desired.of(cluster := Cluster.load(home))
+    seen = replace(seen, health=Model(wanted).observe().health)
+
+    found = planning.explained(cluster, planning.Plan(planning.plan(wanted, seen), wanted, seen))
+
+    assert "remove backup1-s3" in [f"{one.kind} {one.target}" for one in found.actions]

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from citadelle.apply import restoring
 from citadelle.apply.volumes import DATA
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -49,6 +50,9 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
     moves = described.pending(cluster)
     urgent = {m.node for m in moves if described.leaves_wal(m) and m.node in replaced}
     for node in dict.fromkeys(one.node for one in moves):
+        # What restores it knows the volumes as they were when it began.
+        if node == restoring.node(cluster) and restoring.read(cluster).stage:
+            continue
         if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
             with steps.step(f"{node} : changement de disque") as tell:
                 move(cluster, node, tell)
@@ -76,9 +80,10 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
                 f"{node} a été relancé pendant la copie : « invoke up » la refait."
             )
     except BaseException:
-        # The gateway too, which was stopped before; nothing that was down to begin with.
+        # The gateway too, which was stopped before; never a server that was down to begin with.
         with suppress(CitadelleError):
-            engine.docker("start", *(present if running else ()))
+            served = cluster.topology.container(node) in running
+            engine.docker("start", *(present if served else running))
         raise
     keeper.hold(cluster, store.machine, stopping=True)
     if present:
@@ -113,10 +118,12 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> 
     node = moves[0].node
     engine.docker("rm", "--force", store.worker(node))
     ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
-    for one in moves:
-        if others := sorted({*store.users(one.volume)} - ours):
+    touched = [one.volume for one in moves]
+    # A WAL that moves is linked from the data.
+    for volume in (*touched, *([f"data-{node}"] if any(map(is_wal, touched)) else ())):
+        if others := sorted({*store.users(volume)} - ours):
             raise CitadelleError(
-                f"{store.name(one.volume)} sert à {', '.join(others)} : supprimez ce conteneur "
+                f"{store.name(volume)} sert à {', '.join(others)} : supprimez ce conteneur "
                 "(une copie restaurée : « invoke restore.drop »), puis « invoke up »."
             )
     # First: the data's own copy must have it.

@@ -117,6 +117,9 @@ def _up_without(
         prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
         if restoring.node(cluster) not in absent:
             restoring.refuse(cluster)
+        if not etcd.initialized(cluster):
+            # The absent disk may have the only data: another node would make an empty cluster.
+            raise CitadelleError("Aucun PostgreSQL n'est démarré sans ce disque.")
         with steps.step("PostgreSQL : primaire"):
             start(cluster, *cluster.topology.container_names, spare=left)
             wait_primary(cluster)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import PurePosixPath
@@ -32,6 +33,8 @@ PROGRAM = ROOT / "docker/postgres/disks.py"
 SECONDS = 24 * 3600
 # What a file system has by itself.
 NOTHING = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
+# What the engine says of a path that is not there; the kernel, of a disk that is dead but mounted.
+GONE = ("bind source path does not exist", "input/output error")
 # $1: the cluster's folder. A mount point shows the root of its file system, or a Btrfs subvolume.
 SURVEY = """
 import json, os, sys
@@ -119,7 +122,7 @@ class Store:
         try:
             said = self._on(path, ",readonly").run("python3", "-Ic", SURVEY, self.cluster)
         except CitadelleError as error:
-            if "bind source path does not exist" not in str(error):
+            if not any(words in str(error).lower() for words in GONE):
                 raise
             return Survey(mounted=False, others=[], folders={})
         found = json.loads(said)
@@ -161,11 +164,12 @@ class Store:
     def erase(self, volume: str, place: str) -> None:
         """Delete the folder of a volume on its disk; say so when the disk is not there."""
         folder = disks.folder(self.cluster, volume)
-        if keeper.image(self.cluster, self.machine) and (seen := self.survey(place)).mounted:
-            if volume in seen.folders:
-                words = ("sh", "-euc", ERASE, "sh", self.cluster, folder)
-                self._on(place).run(*words, seconds=SECONDS)
-            return
+        with suppress(CitadelleError):  # as on a disk that has turned read-only
+            if (seen := self.survey(place)).mounted:
+                if volume in seen.folders:
+                    words = ("sh", "-euc", ERASE, "sh", self.cluster, folder)
+                    self._on(place).run(*words, seconds=SECONDS)
+                return
         said = f"{place}/{folder} ({self.machine.name}) est hors d'atteinte : effacez-le vous-même."
         console.print(f"[yellow]⚠[/] {plain(said)}", soft_wrap=True)
 

@@ -225,7 +225,14 @@ def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
     _mend(directory)
     _forget_orphans(data, wal)
     if (directory / "pg_wal").is_dir() and not (directory / "pg_wal").is_symlink():
-        copy(directory / "pg_wal", folder := wal / uuid.uuid4().hex)
+        # Another node may write to this disk: it must not be filled, even for a moment.
+        if size(directory / "pg_wal") > shutil.disk_usage(wal).free:
+            raise OSError("pas assez de place pour le WAL")
+        try:
+            copy(directory / "pg_wal", folder := wal / uuid.uuid4().hex)
+        except OSError:
+            remove(folder)
+            raise
         (directory / NEXT).symlink_to(folder)
         _replace(directory)
 

@@ -64,6 +64,8 @@ def running(name, image, pki, ports):
             (found,) = engine.inspect("network", network)
             addresses.append(str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1]))
         options = [f"--volume={pki}:/pki:ro", "--tmpfs=/tmp"]
+        # Not the image's label: the audit would count it among the cluster's containers.
+        options.append("--label=fr.citadelle.cluster=")
         rights = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
         arguments = (SCRIPT.read_text(), ",".join(addresses), ",".join(map(str, ports)))
         confined = Confined(image, network="host", user=0, rights=rights, options=options)

@@ -34,6 +34,7 @@ def test_failover(under_load):
     assert (felt(outcome, "transaction").lost, felt(outcome, "bulk").lost) == (0, 0)
 
 
+@pytest.mark.slow
 def test_reload_cuts_nobody(mixed, under_load):
     """A reloadable setting and every leaf certificate: no restart, no error on any port."""
     cluster, said = mixed.cluster, []

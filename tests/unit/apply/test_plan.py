@@ -69,6 +69,7 @@ def planned(ready, **variables):
     ],
     ids=str,
 )
+@pytest.mark.lengthy
 def test_gentlest_way(ready, variables, expected):
     """None stands for reloads alone."""
     found = [step for step in steps(planned(ready, **variables)) if "backup1" not in step]
@@ -164,6 +165,7 @@ def test_new_application_password_is_no_outage(ready):
 
 
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.lengthy
 def test_any_change_converges_safely(ready, seed):
     """One node at a time or an announced outage; also when it is cut short anywhere."""
     draw = random.Random(seed)  # noqa: S311  # a test's choices

@@ -55,6 +55,7 @@ def filled(home: Home) -> Path:
     return target
 
 
+@pytest.mark.lengthy
 def test_gives_back_what_was_put_in(home: Home, tmp_path: Path) -> None:
     """Encrypted for real; private files private again, others readable."""
     source, there = filled(home), Home(tmp_path / "là")

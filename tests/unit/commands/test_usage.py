@@ -54,6 +54,7 @@ def test_help_is_grouped(citadelle):
 
 
 @pytest.mark.parametrize("name", sorted(namespace.task_names))
+@pytest.mark.lengthy
 def test_help_of_a_task(citadelle, name):
     """Its examples too are for this program."""
     code, said = citadelle(name, "--help")

@@ -74,6 +74,7 @@ def test_edition_is_part_of_the_tag(edition: Path) -> None:
         ("", {name.replace(":", ":0") for name in own(LATER)}, ""),
     ],
 )
+@pytest.mark.lengthy
 def test_edition_to_go_by(
     edition: Path,
     monkeypatch: pytest.MonkeyPatch,

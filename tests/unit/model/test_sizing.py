@@ -62,6 +62,7 @@ def drawn(chance: random.Random) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("seed", range(60))
+@pytest.mark.lengthy
 def test_proposal_is_valid_and_final(seed: int) -> None:
     """Whatever the machine and what .env had; the operator's other settings stay."""
     chance = random.Random(seed)  # noqa: S311  # a test's cases

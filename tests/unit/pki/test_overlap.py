@@ -111,6 +111,7 @@ def test_unreadable_authority_is_said(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("writes", range(1, 12))
+@pytest.mark.lengthy
 def test_handover_cut_short_is_finished(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:

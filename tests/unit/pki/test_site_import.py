@@ -42,6 +42,7 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS)
+@pytest.mark.lengthy
 def test_any_form_serves_the_site(lab: Lab, form: str) -> None:
     """Whatever the order of the chain, a client with the root alone verifies each entrance."""
     imports.run(lab.cluster, FORMS[form](lab.site, lab.site.answer(lab.ask(leaves=False))))
@@ -77,6 +78,7 @@ WRONG = {
 
 
 @pytest.mark.parametrize("said", WRONG)
+@pytest.mark.lengthy
 def test_wrong_answer_is_refused_with_its_cause(lab: Lab, said: str) -> None:
     """Each would have been found out by a client, or by a replica."""
     leaves, options, extensions = WRONG[said]

@@ -43,6 +43,7 @@ def assert_links_hold(lab: Lab, states: list[tuple[bytes, bytes]]) -> None:
 
 
 @ways
+@pytest.mark.lengthy
 def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject: str) -> None:
     """Adopted, renewed with one more name, left: at the end, containers have what they had."""
     states, before = [lab.inside()], delivery.digests(lab.cluster)
@@ -72,6 +73,7 @@ def test_intermediate_restarts_nothing_and_keeps_former_clients(lab: Lab) -> Non
     assert lab.refusal(lab.server("pg1"), authority, "localhost") == ""
 
 
+@pytest.mark.lengthy
 def test_renewed_leaves_are_delivered_at_once(lab: Lab) -> None:
     """Expired ones could not wait for a healthy cluster."""
     lab.adopt(leaves=True)
@@ -84,6 +86,7 @@ def test_renewed_leaves_are_delivered_at_once(lab: Lab) -> None:
 
 @ways
 @pytest.mark.parametrize("flags", [0, ssl.VERIFY_X509_PARTIAL_CHAIN])
+@pytest.mark.lengthy
 def test_another_machine_of_the_site_is_no_node(
     lab: Lab, leaves: bool, subject: str, flags: int
 ) -> None:
@@ -104,6 +107,7 @@ def test_another_machine_of_the_site_is_no_node(
 
 
 @ways
+@pytest.mark.lengthy
 def test_renewals_and_rotations_keep_the_site(lab: Lab, leaves: bool, subject: str) -> None:
     """A new authority does not issue before the site has signed it too."""
     lab.adopt(leaves=leaves, subject=subject)
@@ -127,6 +131,7 @@ def test_renewals_and_rotations_keep_the_site(lab: Lab, leaves: bool, subject: s
 
 
 @pytest.mark.parametrize("leaves", [False, True])
+@pytest.mark.lengthy
 def test_end_is_told_and_nothing_is_overwritten(lab: Lab, leaves: bool) -> None:
     """An intermediate that has ended does not stop the renewal of the other planes."""
     lab.adopt(leaves=leaves)
@@ -177,6 +182,7 @@ def test_root_added_by_hand_fails_the_audit(lab: Lab) -> None:
     assert [c.identifier for c in certificates.CONTROLS if not c.check(lab.cluster).ok] == ["CE-08"]
 
 
+@pytest.mark.lengthy
 def test_vault_brings_it_to_another_workstation(lab: Lab, tmp_path: Path) -> None:
     """It delivers the same bytes from there."""
     lab.adopt(leaves=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from citadelle.machines import dns
 from citadelle.model import names
 from citadelle.model.cluster import Cluster
 from citadelle.prove.audit.control import Finding
@@ -12,7 +13,7 @@ from citadelle.prove.audit.reads import everywhere, inside, inside_command, judg
 
 TABLE = ("nft", "list", "table", "inet", "citadelle_noms")
 # By another account than the resolver's; the filter refuses it at once.
-ASK = 'getent --service=dns ahostsv4 "$1" || true'
+ASK = dns.LOOKUP
 
 
 def followed(cluster: Cluster) -> Finding:

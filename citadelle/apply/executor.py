@@ -36,7 +36,7 @@ from citadelle.base.progress import console, plain
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations, declared
-from citadelle.deploy import compose, delivery, images, reloadable, validate
+from citadelle.deploy import compose, delivery, freshness, images, reloadable, validate
 from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
@@ -188,6 +188,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         etcd_users.ensure_auth(cluster)
         lifecycle.wait_entrances(cluster)
     tidied.result()
+    freshness.remember(cluster.home, health.running)
     done, saved = len(steps.durations), state.result().saved
     if not mixed and not (
         saved and saved.backups and saved.backups[-1].version == cluster.settings.pg_major

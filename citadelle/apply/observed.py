@@ -105,19 +105,22 @@ class Observed:
 
 def look(cluster: Cluster, health: Status | None = None) -> Observed:
     """Return it; ``health`` if the caller has just seen it."""
-    with ThreadPoolExecutor(len(cluster.pg) + 4) as pool:
-        seen = health or status.health(cluster)
-        found = seen.inspected
-        running = [n for n in cluster.pg if seen.containers[n] in containers.RUNNING]
-        servers = {node: _attempt(pool, server, cluster, node) for node in running}
+    found, silent = (health.inspected, health.silent) if health else containers.look(cluster)
+    states = containers.words(cluster.topology, found, silent)
+    running = [node for node in cluster.pg if states[node] in containers.RUNNING]
+    with ThreadPoolExecutor(len(cluster.pg) + 6) as pool:
+        # What the engines run takes longest: it goes on while the components are asked.
         files = pool.submit(delivery.listing, cluster, found)
+        servers = {node: _attempt(pool, server, cluster, node) for node in running}
+        stored = pool.submit(_images, cluster, found)
+        moves = pool.submit(disks.pending, cluster, silent)
+        seen = health or status.health(cluster, (found, silent))
         leader = seen.leader if seen.leader in running else None
         shared = _attempt(pool, Patroni(cluster).configuration, leader) if leader else None
         roles = _attempt(pool, accounts.pending, cluster.topology, leader) if leader else None
         up = any(member.healthy for member in seen.etcd)
         record = _attempt(pool, applied.read, cluster) if up else None
-        edition, missing = _images(cluster, found)
-        moves = disks.pending(cluster, seen.silent)
+    edition, missing = stored.result()
     known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
     # The cluster's own memory first: this workstation's may be absent, or older.
     environment = known.environment if known else local
@@ -147,7 +150,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         interrupted=_interrupted(cluster, local),
         edition=edition,
         missing_images=missing,
-        moves=moves,
+        moves=moves.result(),
     )
 
 
@@ -194,5 +197,6 @@ def _images(cluster: Cluster, found: Mapping[str, Any]) -> tuple[str, tuple[str,
     """Return the latest edition, be it one that another workstation built, and what it lacks."""
     topology, used = cluster.topology, {one["Config"]["Image"] for one in found.values()}
     running = images.editions(used, images.name(topology, "pod", ""))
-    edition = max({images.latest_edition(topology, present := images.known()), *running})
+    present = images.known(f"{cluster.name}/*")
+    edition = max({images.latest_edition(topology, present), *running})
     return edition, tuple(images.missing(topology, edition, present))

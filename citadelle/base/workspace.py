@@ -84,6 +84,11 @@ class Home:
         return self.build / "debian.json"
 
     @property
+    def image_days(self) -> Path:
+        """The day of the packages of each image that ran at the last `up`; only a cache."""
+        return self.build / "dates-des-images.json"
+
+    @property
     def packages(self) -> Path:
         """What each image held, by its tag, also of those that are gone."""
         return self.build / "paquets"

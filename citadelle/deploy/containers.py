@@ -18,6 +18,8 @@ RUNNING = ("healthy", "starting", "unhealthy")
 UNKNOWN = "unknown"
 # As long as the engine waits for a check (docker/compose.yaml.j2), and a busy machine.
 HEALTH_SECONDS = 6
+# Each container by its own name, and why some machines do not answer.
+Looked = tuple[dict[str, dict[str, Any]], dict[str, str]]
 
 
 def inspected(cluster: Cluster, *machines: Machine) -> dict[str, dict[str, Any]]:
@@ -27,7 +29,7 @@ def inspected(cluster: Cluster, *machines: Machine) -> dict[str, dict[str, Any]]
     return {cluster.topology.short(c["Name"]): c for c in found}
 
 
-def look(cluster: Cluster) -> tuple[dict[str, dict[str, Any]], dict[str, str]]:
+def look(cluster: Cluster) -> Looked:
     """Return what `inspected` does of the machines that answer, and what is said of the others."""
     silent = {}
 

@@ -24,12 +24,23 @@ def confirm(home: Home, images: Iterable[str]) -> None:
     files.replace(home.debian, json.dumps(found, indent=1).encode())
 
 
+def remember(home: Home, images: Iterable[str]) -> None:
+    """Note the day of each image's packages: an identifier always names the same layers."""
+    days = {image: str(day) for image, day in _days(home, images).items() if day}
+    files.replace(home.image_days, json.dumps(days, indent=1, sort_keys=True).encode())
+
+
+def _days(home: Home, images: Iterable[str]) -> dict[str, date | None]:
+    noted = json.loads(home.image_days.read_bytes()) if home.image_days.is_file() else {}
+    return {one: date.fromisoformat(noted[one]) if one in noted else _made(one) for one in images}
+
+
 def as_of(home: Home, images: set[str]) -> date | None:
     """Return the day up to which all these images hold Debian's corrections; None if unknown.
 
     That of their packages, or of a later `update --check` that found nothing.
     """
-    made = [_made(image) for image in images]
+    made = [*_days(home, images).values()]
     if not made or None in made:
         return None
     oldest = min(day for day in made if day)

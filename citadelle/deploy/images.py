@@ -125,9 +125,10 @@ def missing(
     return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
 
 
-def known() -> set[str]:
-    """Return the names of all of the engine's images."""
-    return set(engine.docker("image", "ls", "--format", "{{.Repository}}:{{.Tag}}").split())
+def known(pattern: str = "") -> set[str]:
+    """Return the names of the engine's images, or of those that match: it sizes each one listed."""
+    argv = ("image", "ls", "--format", "{{.Repository}}:{{.Tag}}", *filter(None, [pattern]))
+    return set(engine.docker(*argv).split())
 
 
 @contextmanager

@@ -230,15 +230,15 @@ class Status:
         }
 
 
-def health(cluster: Cluster) -> Status:
+def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     """Look at what :meth:`Status.problems` goes by, and at nothing else: whoever waits asks often.
 
-    What does not answer is reported, not raised.
+    What does not answer is reported, not raised. ``looked``: what the engines have just said.
     """
     ca = pki.clients_file(cluster.home)
     shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
     # First: who does not answer is not waited for again.
-    found, silent = containers.look(cluster)
+    found, silent = looked or containers.look(cluster)
     members, paused = Patroni(cluster).view()
     states = containers.words(cluster.topology, found, silent)
     leader = next((m.name for m in members if m.role == "leader"), None)

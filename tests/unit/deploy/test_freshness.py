@@ -70,3 +70,14 @@ def test_confirmation_is_read_again(home: Home) -> None:
     freshness.confirm(home, ["ancienne"])
 
     assert freshness.as_of(home, {"ancienne"}) == freshness.today()
+
+
+def test_remembered_images_are_not_asked_again(home, monkeypatch):
+    """The engine is asked only about an image that was not noted, or that it did not know then."""
+    freshness.remember(home, {"ancienne", "effacée"})
+    freshness._made.cache_clear()
+    asked = []
+    monkeypatch.setattr(engine, "docker", lambda *argv: asked.append(argv[-1]) or RECENT)
+
+    assert freshness.as_of(home, {"ancienne", "effacée"}) == date(2026, 11, 3)
+    assert asked == ["effacée"]

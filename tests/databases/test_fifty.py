@@ -9,6 +9,8 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import pgbouncer
+from citadelle.clients.prometheus import Prometheus
+from tests.watch import _browser
 
 NAMES = [f"Base-{number:02}" for number in range(49)]
 SECONDS = 120
@@ -79,3 +81,16 @@ def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
         site.task("switchover")
         before = dict(rounds)
         until(site, lambda _: all(rounds[name] > before[name] for name in NAMES))
+
+
+@pytest.mark.skipif(not _browser.installed(), reason="apt install chromium")
+def test_live_page_has_a_row_for_each(site, tmp_path):
+    """In a real browser, without an error."""
+
+    def absent():
+        content, console = browser.open(tmp_path)
+        assert console == ""
+        return ", ".join(name for name in NAMES if f"<bdi>{name}</bdi>" not in content) or None
+
+    with _browser.browser(Prometheus(site.cluster)) as browser:
+        wait_until(absent, "Bases de la page", SECONDS)

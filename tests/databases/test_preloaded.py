@@ -1,0 +1,57 @@
+"""pg_cron, pg_partman and TimescaleDB: added to a running cluster, and used by the owner alone."""
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.prove.audit import parameters, roles
+from citadelle.prove.audit.reads import fresh
+from tests.operator import change_env
+
+FILE = "databases: {mesures: {extensions: [pg_cron, pg_partman, timescaledb]}}"
+SECONDS = 90
+
+
+@pytest.fixture(scope="module")
+def owner(site):
+    """Run SQL as the application; the packages come and go node by node."""
+    change_env(site.home, PG_EXTENSIONS="cron,partman,timescaledb")
+    try:
+        site.apply(FILE)
+        yield lambda text: site.run("mesures", "mesures", text, "pooled")
+    finally:
+        change_env(site.home, PG_EXTENSIONS="")
+
+
+def test_hypertable(owner):
+    """Its rows are spread over chunks."""
+    owner("CREATE TABLE pouls (at timestamptz NOT NULL)")
+    owner("SELECT create_hypertable('pouls', by_range('at', interval '1 day'))")
+    owner("INSERT INTO pouls SELECT now() - n * interval '1 day' FROM generate_series(1, 5) n")
+
+    assert owner("SELECT count(*) FROM show_chunks('pouls')") == [(5,)]
+
+
+def test_job_makes_partitions_on_the_next_primary_too(site, owner):
+    """pg_cron calls pg_partman, as docs/bases.md advises."""
+    owner("CREATE TABLE actes (n int NOT NULL) PARTITION BY RANGE (n)")
+    owner("SELECT create_parent('public.actes', 'n', '10')")
+    owner("SELECT cron.schedule('partitions', '2 seconds', 'CALL run_maintenance_proc()')")
+
+    def extends(row):
+        """Four partitions are kept ahead of the last row."""
+        owner(f"INSERT INTO actes VALUES ({row})")  # noqa: S608  # a number
+        made = f"SELECT to_regclass('actes_p{row + 40}')"
+        runs = "SELECT status, return_message FROM cron.job_run_details ORDER BY runid DESC LIMIT 2"
+        wait_until(lambda: None if owner(made)[0][0] else str(owner(runs)), "Partition", SECONDS)
+
+    extends(40)
+    site.task("switchover")
+    extends(80)
+
+
+@pytest.mark.usefixtures("owner")
+def test_audit_accepts_them(site):
+    """Its controls on libraries, functions and rights."""
+    cluster, controls = fresh(site.cluster), (*roles.CONTROLS, *parameters.CONTROLS)
+
+    assert [found for one in controls if not (found := one.check(cluster)).ok] == []

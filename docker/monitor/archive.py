@@ -19,6 +19,7 @@ PERIOD_SECONDS, RETRY_SECONDS = 2.0, 30.0
 # For so long none of the missing segments must have arrived; the second, while a node returns.
 QUIET_SECONDS, RETURN_SECONDS = 10, 120
 SEGMENT = re.compile(r"[0-9A-F]{24}")
+SEGMENT_BYTES = 16 * 2**20
 
 
 def _pgbackrest(*words: str) -> str:
@@ -26,18 +27,35 @@ def _pgbackrest(*words: str) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
-def _ends(timeline: int) -> dict[str, str]:
-    """Return the segment in which each earlier timeline ends: that one is partial."""
+def _ends(timeline: int) -> dict[int, int]:
+    """Return the LSN at which each earlier timeline ends."""
     history = PGDATA / f"pg_wal/{timeline:08X}.history"
     rows = re.findall(r"^(\d+)\t(\w+)/(\w+)", history.read_text() if timeline > 1 else "", re.M)
-    return {f"{int(n):08X}": f"{high:0>8}{int(low, 16) >> 24:08X}" for n, high, low in rows}
+    return {int(n): (int(high, 16) << 32) + int(low, 16) for n, high, low in rows}
+
+
+def _name(timeline: int, lsn: int) -> str:
+    return f"{timeline:08X}{lsn >> 32:08X}{lsn // SEGMENT_BYTES % 256:08X}"
+
+
+def _whole(timeline: int) -> set[str]:
+    """Return the whole segments of earlier timelines that PostgreSQL is not about to archive."""
+    wal, ends = PGDATA / "pg_wal", _ends(timeline)
+    done = [p.stem for p in wal.glob("archive_status/*.done") if SEGMENT.fullmatch(p.stem)]
+    found = set()
+    for earlier, end in ends.items():
+        found |= {name for name in done if _name(earlier, 0) <= name < _name(earlier, end)}
+        # After a switch record the rest is padding: if that never came, nobody marked the segment.
+        last = _name(earlier, end - 1)
+        unmarked = (wal / last).exists() and not (wal / f"archive_status/{last}.ready").exists()
+        if end % SEGMENT_BYTES == 0 and unmarked:
+            found.add(last)
+    return found
 
 
 def missing(timeline: int) -> list[str]:
     """Return the whole segments of earlier timelines that are here and not in the repository."""
-    done = (path.stem for path in (PGDATA / "pg_wal/archive_status").glob("*.done"))
-    ends = _ends(timeline)
-    here = {name for name in done if SEGMENT.fullmatch(name) and name[8:] < ends.get(name[:8], "")}
+    here = _whole(timeline)
     if not here:
         return []
     archive = json.loads(_pgbackrest("info", "--output=json"))[0]["archive"][-1]

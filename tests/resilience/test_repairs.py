@@ -156,3 +156,23 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     engine.docker("unpause", scene.container("backup1"))
 
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
+
+
+def test_last_segment_that_the_standby_never_marked(scene):
+    """As when the primary dies between a switch record and the padding of its segment."""
+    known, wal = verdict.gaps(scene.cluster), f"{volumes.PGDATA}/pg_wal"
+    containers.pause(scene, "backup1")
+    # Nothing may follow the switch.
+    writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
+    pids = scene.sql(scene.primary, f"SELECT pid FROM pg_stat_activity WHERE {writers}")  # noqa: S608
+    engine.execute(scene.container(scene.primary), "sh", "-c", 'kill -STOP "$@"', "", *pids.split())
+    scene.write("INSERT INTO kept VALUES (2)")
+    segment = scene.sql(scene.primary, "SELECT pg_walfile_name(pg_switch_wal() - 1)")
+    standby, mark = scene.container(scene.standby), f"{wal}/archive_status/{segment}.done"
+    engine.execute(standby, "sh", "-c", 'until rm "$0"; do sleep 0.1; done', mark)
+    containers.kill(scene, *containers.pod(scene.primary))
+    assert scene.rows() == [1, 2]
+    engine.docker("unpause", scene.container("backup1"))
+
+    until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
+    assert f"segment {segment} archivé" in engine.logs(standby)

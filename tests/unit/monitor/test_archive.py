@@ -40,3 +40,22 @@ def test_whole_segments_that_nobody_else_sends(monkeypatch, tmp_path, former, du
         now += job.turn()
 
     assert pushed == [(CUT, due), (UNSENT, due)]
+
+
+@pytest.mark.parametrize(
+    ("end", "status", "wanted"),
+    [("1/0", "", True), ("1/0", "ready", False), ("0/FF000A00", "", False)],
+    ids=["switched", "left to PostgreSQL", "partial"],
+)
+def test_last_segment_that_was_never_marked(monkeypatch, tmp_path, end, status, wanted):
+    """The primary died after a switch record, before it sent the zeros that follow."""
+    last, recycled = "0000000100000000000000FF", "000000010000000100000000"
+    (tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+    (tmp_path / "pg_wal/00000002.history").write_text(f"1\t{end}\tno recovery target\n")
+    for name in (last, recycled, *([f"archive_status/{last}.{status}"] if status else [])):
+        (tmp_path / "pg_wal" / name).touch()
+    info = json.dumps([{"archive": [{"id": "17-1", "min": ARCHIVED}]}])
+    monkeypatch.setattr(archive, "PGDATA", tmp_path)
+    monkeypatch.setattr(archive, "_pgbackrest", lambda *words: info if "info" in words else "")
+
+    assert archive.missing(2) == ([last] if wanted else [])

@@ -112,6 +112,7 @@ def lookup(name: str) -> list[IPv4Address]:
     """Return what the DNS answers; a name with a dot is never tried in a search domain."""
     argv = (*LOOKUP, f"{name}." if "." in name else name)
     env = os.environ | PATIENCE
+    # Whatever the failure, there is no answer: the caller says so and keeps the last addresses.
     said = subprocess.run(argv, capture_output=True, check=False, env=env).stdout
     return sorted({IPv4Address(line.split()[0].decode()) for line in said.splitlines()})
 

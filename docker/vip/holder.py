@@ -85,6 +85,7 @@ def main() -> int:
     finally:
         keepalived.terminate()
         keepalived.wait()
+        # Either may be gone already; an address that stayed would expire by itself.
         run(IP, "address", "delete", *place, check=False)
         run(NFT, "delete table ip", vip["table"], check=False)
     return keepalived.returncode

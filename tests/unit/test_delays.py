@@ -101,6 +101,13 @@ DETECTION = {
 ROWS = table(PAGE, "La somme, panne par panne")
 
 
+def test_primary_outlasts_an_election_of_etcd():
+    """Patroni gives each member an equal share of its time, and the dead leader's is lost."""
+    members = len(TOPOLOGY.etcd)
+
+    assert seconds("retry_timeout", "Patroni") * (members - 1) / members > 2 * ELECTION
+
+
 def interval(cell: str) -> tuple[float, float]:
     """Read « 0,3 à 1,5 », or a single number."""
     numbers = [float(text.replace(",", ".")) for text in re.findall(r"\d+(?:,\d+)?", cell)]

@@ -7,7 +7,7 @@ from citadelle.prove.chaos.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, 
 
 # Patroni gives up on etcd after a round and `retry_timeout`, and stops PostgreSQL; only then does a
 # standby take over.
-DEMOTED_SECONDS = 12.0
+DEMOTED_SECONDS = 16.0
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
 SILENT_SECONDS = 20.0

@@ -1,0 +1,30 @@
+"""etcd elects another leader, and PostgreSQL's primary stays."""
+
+import pytest
+
+from citadelle.clients import connect
+from citadelle.clients.etcd import Etcd, wait_quorum
+from citadelle.prove.chaos import containers
+from citadelle.prove.chaos.fault import Field
+from tests.resilience._scene import until
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+# An election's length is drawn at random, and so is where it falls in Patroni's round.
+ELECTIONS = 10
+
+
+def test_session_outlives_every_election(scene):
+    """The primary would cut it if it gave up on etcd, even to be promoted again."""
+    cluster = scene.cluster
+    patience = cluster.settings.patroni_loop_wait + cluster.settings.patroni_retry_timeout
+
+    with connect.connection(cluster, "rw") as session:
+        for _ in range(ELECTIONS):
+            field = Field(cluster)
+            containers.kill(field, field.etcd_leader)
+            try:
+                session.execute("SELECT pg_sleep(%s)", [patience])
+            finally:
+                containers.revive(field)
+            wait_quorum(cluster)
+            until(lambda: all(one.healthy for one in Etcd(cluster).members()), "etcd")

@@ -15,7 +15,7 @@ from succession.keys import read
 from monitor.node import PGDATA, control_data
 from monitor.probe import Probe
 
-PERIOD_SECONDS, RETRY_SECONDS = 2.0, 30.0
+PERIOD_SECONDS, RETRY_SECONDS = 2.0, 10.0
 # For so long none of the missing segments must have arrived; the second, while a node returns.
 QUIET_SECONDS, RETURN_SECONDS = 10, 120
 SEGMENT = re.compile(r"[0-9A-F]{24}")
@@ -67,6 +67,15 @@ def missing(timeline: int) -> list[str]:
     return sorted(name for name in here if archive["min"] and name > archive["min"])
 
 
+def _queue(name: str) -> None:
+    """Leave a segment to PostgreSQL's archiver: it tries again, and no checkpoint recycles it."""
+    status = PGDATA / "pg_wal/archive_status" / name
+    try:
+        status.with_suffix(".done").rename(status.with_suffix(".ready"))
+    except FileNotFoundError:  # never marked; or just recycled, and the archiver drops the mark
+        status.with_suffix(".ready").touch(0o640)
+
+
 def _timeline() -> int:
     data = control_data()
     # The second, until the first checkpoint after the promotion.
@@ -93,7 +102,7 @@ class Archive:
             try:
                 self._complete()
             except (subprocess.CalledProcessError, LookupError) as error:
-                logging.info("WAL de l'ancien primaire : le dépôt ne le prend pas (%r)", error)
+                logging.info("WAL de l'ancien primaire : le dépôt ne répond pas (%r)", error)
                 self._missing = []
                 return RETRY_SECONDS
         return PERIOD_SECONDS
@@ -106,8 +115,8 @@ class Archive:
         for name in names:
             if quiet < (RETURN_SECONDS if self._returning() else QUIET_SECONDS):
                 return
-            _pgbackrest("--no-archive-async", "archive-push", f"{PGDATA}/pg_wal/{name}")
-            logging.info("segment %s archivé à la place de l'ancien primaire", name)
+            _queue(name)
+            logging.info("segment %s à archiver à la place de l'ancien primaire", name)
 
     def _returning(self) -> bool:
         """Tell whether another node stops or recovers: it then archives what it has."""

@@ -175,4 +175,4 @@ def test_last_segment_that_the_standby_never_marked(scene):
     engine.docker("unpause", scene.container("backup1"))
 
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
-    assert f"segment {segment} archivé" in engine.logs(standby)
+    assert f"segment {segment} à archiver" in engine.logs(standby)

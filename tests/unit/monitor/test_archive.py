@@ -20,12 +20,9 @@ def test_whole_segments_that_nobody_else_sends(monkeypatch, tmp_path, former, du
     (status.parent / "00000002.history").write_text("1\t0/5000A00\tno recovery target\n")
     for name in (EXPIRED, ARCHIVED, CUT, UNSENT, PARTIAL):
         (status / f"{name}.done").touch()
-    files, pushed, now = [f"{ARCHIVED}-a.zst", f"{CUT}-b.zst.pgbackrest.tmp"], [], 0
+    files, queued, now = [f"{ARCHIVED}-a.zst", f"{CUT}-b.zst.pgbackrest.tmp"], {}, 0
 
     def pgbackrest(*words):
-        if "archive-push" in words:
-            files.append(f"{words[-1][-24:]}-c.zst")
-            pushed.append((words[-1][-24:], now))
         info = [{"archive": [{"id": "17-1", "min": ARCHIVED}]}]
         return json.dumps(info) if "info" in words else "\n".join(files)
 
@@ -37,9 +34,12 @@ def test_whole_segments_that_nobody_else_sends(monkeypatch, tmp_path, former, du
     etcd = Etcd(members_pg1=former, members_pg3=REPLICA)
     job = archive.Archive(SimpleNamespace(served=True, node=node), etcd.call)
     for _ in range(100):
-        now += job.turn()
+        pause = job.turn()
+        queued = {path.stem: now for path in status.glob("*.ready")} | queued
+        now += pause
 
-    assert pushed == [(CUT, due), (UNSENT, due)]
+    assert queued == {CUT: due, UNSENT: due}
+    assert {path.stem for path in status.glob("*.done")} == {EXPIRED, ARCHIVED, PARTIAL}
 
 
 @pytest.mark.parametrize(

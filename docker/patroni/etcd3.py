@@ -14,6 +14,8 @@ import json
 import logging
 import re
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +69,8 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
         # other machine's death costs it the seconds in which it would be promoted.
         self._client.set_base_uri(f"https://{config['hosts'][0]}")
         self._client.authenticate = self._authenticate
+        # By etcd's last answer. Not by the token, which is gone while either thread logs in.
+        self._without_users = not self._client._token
 
     def _authenticate(self, **options: Any) -> bool:  # noqa: ANN401  # Patroni's
         """Log in again; with the password that was delivered since, if the known one is refused.
@@ -74,6 +78,8 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
         `invoke rotate` changes it while Patroni runs: a primary that etcd refuses steps down.
         """
         client, login = self._client, type(self._client).authenticate
+        request = options.get("auth_request_func") or client.call_rpc
+        options["auth_request_func"] = partial(self._noted, request)
         try:
             return bool(login(client, **options))
         except etcd3_patroni.AuthFailed:
@@ -83,13 +89,23 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
             client.password = delivered["password"]
             return bool(login(client, **options))
 
+    def _noted(self, request: Callable[..., Any], *arguments: object) -> Any:  # noqa: ANN401  # JSON
+        try:
+            answer = request(*arguments)
+        except etcd3_patroni.AuthNotEnabled:
+            self._without_users = True
+            raise
+        self._without_users = False
+        return answer
+
     def _postgresql_cluster_loader(self, path: str) -> Any:  # noqa: ANN401  # Patroni's
         """Refuse an etcd without users: it has lost its data, and the first to come would lead."""
-        if not self._client._token:  # nothing else says so
-            self._authenticate()
-        if not self._client._token:
+        if self._without_users:
+            self.retry(self._authenticate)
+        found = super()._postgresql_cluster_loader(path)
+        if self._without_users:
             raise etcd3_patroni.Etcd3Error("etcd a perdu ses données : « invoke up »")
-        return super()._postgresql_cluster_loader(path)
+        return found
 
     def _cluster_from_nodes(self, nodes: dict[str, dict[str, Any]]) -> Any:  # noqa: ANN401  # Patroni's
         if self._shared and f"quarantine/{self._name}" in nodes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,6 +15,33 @@ from tests.laboratory import CONTAINERS, PG
 from tests.unit import factory, image_files
 
 
+class AuthNotEnabledError(Exception):
+    """What an etcd without users answers to a login."""
+
+
+class Client:
+    """As Patroni's, it has no token while it logs in."""
+
+    _token, users, answers = "first", True, True
+
+    def __init__(self, set_base_uri):
+        self.set_base_uri = set_base_uri
+
+    def call_rpc(self, *_):
+        """Answer a login."""
+        if not self.answers:
+            raise TimeoutError
+        if not self.users:
+            raise AuthNotEnabledError
+        return {"token": "next"}
+
+    def authenticate(self, *, auth_request_func=None, **_):
+        """Log in."""
+        self._token = None
+        with suppress(AuthNotEnabledError):
+            self._token = (auth_request_func or self.call_rpc)("/auth/authenticate")["token"]
+
+
 class Plain:
     """Stands for Patroni's class, which would make its objects of these keys."""
 
@@ -21,7 +49,14 @@ class Plain:
     _name = PG[0]
 
     def __init__(self, _config: dict[str, Any], _mpp: object) -> None:
-        self._client = SimpleNamespace(set_base_uri=self._connect)
+        self._client = Client(self._connect)
+
+    def retry(self, method):
+        """Once is enough."""
+        return method(retry=None)
+
+    def _postgresql_cluster_loader(self, _path):
+        return "keys"
 
     def _connect(self, member: str) -> None:
         self.member = member
@@ -30,9 +65,11 @@ class Plain:
         return {key: json.loads(node["value"]) for key, node in nodes.items()}
 
 
+PATRONI = SimpleNamespace(
+    Etcd3=Plain, Etcd3Error=OSError, AuthNotEnabled=AuthNotEnabledError, AuthFailed=PermissionError
+)
 etcd3 = image_files.load(
-    "patroni/etcd3.py",
-    **{"patroni.dcs": SimpleNamespace(etcd3_patroni=SimpleNamespace(Etcd3=Plain))},
+    "patroni/etcd3.py", **{"patroni.dcs": SimpleNamespace(etcd3_patroni=PATRONI)}
 )
 POD = next(container for container in CONTAINERS if container.name == PG[0])
 FILE = yaml.safe_load(render.files(factory.topology(), POD, "")["patroni.yml"])["etcd3"]
@@ -56,6 +93,26 @@ def parameters(**more: object) -> dict[str, Any]:
 def test_nearest_member_is_asked_first() -> None:
     """Another machine's death does not keep a standby from being promoted."""
     assert etcd3.Etcd3(FILE, None).member == "https://etcd1:2379"
+
+
+def test_keys_are_read_while_the_watcher_logs_in():
+    """During an election of etcd no login is answered, and a failed read demotes the primary."""
+    dcs = etcd3.Etcd3(FILE, None)
+    dcs._client._token, dcs._client.answers = None, False
+
+    assert dcs._postgresql_cluster_loader("/") == "keys"
+
+
+def test_etcd_without_users_is_refused_until_it_has_some():
+    """It has lost its data."""
+    dcs = etcd3.Etcd3(FILE, None)
+    dcs._client.users = False
+    dcs._client.authenticate()
+
+    with pytest.raises(OSError, match="perdu ses données"):
+        dcs._postgresql_cluster_loader("/")
+    dcs._client.users = True
+    assert dcs._postgresql_cluster_loader("/") == "keys"
 
 
 def test_own_configuration_is_believed() -> None:

@@ -20,7 +20,7 @@ from citadelle.prove.chaos.outcome import Outcome
 from citadelle.prove.chaos.summary import Line, headlines, lines
 
 STEM = "chaos"
-NUMBERS = ("Perdues", "Coupure (s)", "Succession (s)", "Pooler", "Direct", "Santé (s)")
+NUMBERS = ("Perdues", "Coupure", "Succession", "Pooler", "Direct", "Santé")
 
 
 def catalogue() -> Table:
@@ -33,7 +33,7 @@ def catalogue() -> Table:
 
 def table(found: Sequence[Line]) -> Table:
     """Return one row per fault; times and errors are medians."""
-    grid = progress.table("Pannes", "Panne", *NUMBERS, "Verdict", numbers=NUMBERS)
+    grid = progress.table("Pannes (durées en secondes)", "Panne", *NUMBERS, "", numbers=NUMBERS)
     for line in found:
         grid.add_row(
             line.fault.name,

@@ -26,6 +26,8 @@ QUESTIONS = frozenset({"-V", "--version", "-?", "--help", "--describe-config"})
 # What only initdb says: there are no files yet that anybody could have written to, and its
 # thousands of statements would be logged.
 INITDB = frozenset({"--boot", "--check", "-O"})
+# Preloaded for PG_EXTENSIONS. patroni.yml names a new one before the container has its image.
+OPTIONAL = frozenset({"pg_cron", "timescaledb"})
 # For the directory, if there ever is one: libldap's settings, read at each login; and a domain that
 # is tried after its name, under which the engine knows the relay (citadelle/model/directory.py).
 DIRECTORY = {
@@ -42,6 +44,13 @@ def pinned(arguments: list[str], parameters: dict[str, object]) -> list[str]:
     return [*arguments[:first], *pins, *arguments[first:]]
 
 
+def loadable(parameters: dict[str, object], folder: Path) -> dict[str, object]:
+    """Return the parameters without the optional libraries that the image lacks."""
+    names = str(parameters["shared_preload_libraries"]).split(",")
+    kept = (name for name in names if name not in OPTIONAL or (folder / f"{name}.so").exists())
+    return parameters | {"shared_preload_libraries": ",".join(kept)}
+
+
 def main(arguments: list[str]) -> None:
     """Become PostgreSQL."""
     # Without a node's files, as in the tools container, it is a plain PostgreSQL: Patroni would not
@@ -53,7 +62,8 @@ def main(arguments: list[str]) -> None:
         # libyaml's, where there is one: clients wait for two « postgres -C » in a switchover.
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         postgresql = yaml.load(CONFIGURATION.read_bytes(), loader)["postgresql"]  # noqa: S506  # safe
-        arguments = pinned(arguments, postgresql["parameters"])
+        libraries = Path(PROGRAM).resolve().parents[1] / "lib"
+        arguments = pinned(arguments, loadable(postgresql["parameters"], libraries))
         os.environ.update(DIRECTORY)
         if "-C" not in arguments and WAL.exists():
             # If it fails, the WAL stays whole among the data, and the audit says so (CT-23).

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.model.settings import PRELOADED
 from tests.unit import image_files
 
 launch = image_files.load("postgres/launch.py")
@@ -23,3 +24,14 @@ def test_what_is_fixed_comes_after_the_mode_only(asked: list[str], mode: list[st
     fixed = {"archive_command": "", "search_path": '"$user", public'}
 
     assert launch.pinned(asked, fixed) == [*mode, *PINS, *asked[len(mode) :]]
+
+
+def test_only_optional_libraries_may_be_absent(tmp_path):
+    """A former primary restarts in its old image, with the next one's patroni.yml."""
+    (tmp_path / "pg_cron.so").touch()
+    fixed = {"shared_preload_libraries": "pgaudit,pg_cron,timescaledb", "ssl": "on"}
+
+    assert launch.loadable(fixed, tmp_path) == fixed | {
+        "shared_preload_libraries": "pgaudit,pg_cron"
+    }
+    assert {*PRELOADED.values()} == launch.OPTIONAL

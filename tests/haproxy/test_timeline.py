@@ -1,0 +1,62 @@
+"""The cluster's own check of primaries, run by a HAProxy apart against two that claim the role."""
+
+import re
+
+import pytest
+
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+
+NODE = """
+frontend {name}
+    bind 127.0.0.1:{port}
+    http-request return status 200 content-type application/json string \
+'{{"role": "primary", "timeline": {timeline}, "xlog": {{}}}}'
+"""
+FILE = """
+global
+    set-var proc.timeline int(0)
+    stats socket /tmp/socket level admin
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 5s
+    timeout server 5s
+{nodes}
+backend check_rw
+{checks}
+    default-server check inter 100ms fall 1 rise 1
+    server new 127.0.0.1:8001
+    server old 127.0.0.1:8002
+"""
+# Each wait ends once the servers that are up are the ones named.
+SCRIPT = """
+cat > /tmp/file; haproxy -D -f /tmp/file
+ask() { echo "$1" | socat - /tmp/socket; }
+up() { ask 'show stat check_rw 4 -1' | awk -F, '$18 == "UP" { printf "%s ", $2 }'; }
+await() { for _ in $(seq 200); do [ "$(up)" != "$1 " ] || break; sleep 0.1; done; up; echo; }
+await new
+ask 'shutdown frontend new' > /dev/null
+await old
+"""
+
+
+@pytest.fixture
+def served(cluster):
+    """Which is up while both answer 200, then once the newer one no longer does."""
+    node = cluster.haproxy[0]
+    balancer = cluster.topology.container(node)
+    text = engine.execute(balancer, "cat", "/etc/citadelle/haproxy.cfg")
+    backend = text.partition("\nbackend check_rw\n")[2].partition("\nbackend ")[0]
+    checks = "\n".join(re.findall(r"^ +(?:option httpchk|http-check) .*", backend, re.M))
+    nodes = NODE.format(name="new", port=8001, timeline=10)
+    nodes += NODE.format(name="old", port=8002, timeline=9)
+    image = cluster.topology.there(engine.inspect("container", balancer)[0]["Image"], node)
+    apart = Confined(image, options=["--tmpfs=/tmp:mode=1777"])
+    file = FILE.format(nodes=nodes, checks=checks)
+    return apart.run("sh", "-euc", SCRIPT, stdin=file.encode()).split("\n")[:2]
+
+
+def test_only_the_highest_timeline_serves_until_nobody_does(served):
+    """A woken former primary still answers 200; after `upgrade`, timelines start again from 1."""
+    assert served == ["new ", "old "]

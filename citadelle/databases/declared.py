@@ -22,12 +22,9 @@ from citadelle.model.catalog import (
     Slot,
     refusal,
 )
-from citadelle.model.quoting import identifier, literal
+from citadelle.model.quoting import LISTS, identifier, literal, unlisted
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-
-# Their items are quoted one by one (GUC_LIST_QUOTE).
-LISTS = ("search_path", "temp_tablespaces")
 
 
 def look(topology: Topology, leader: str) -> State:
@@ -193,15 +190,9 @@ def _settings(database: str, settings: Pairs, former: Iterable[str]) -> str:
     order = f"ALTER DATABASE {identifier(database)}"
     sql = "".join(f"{order} RESET {identifier(name)};\n" for name in former)
     for name, value in settings:
-        items = [*map(_folded, value.split(","))] if name in LISTS else [value]
+        items = unlisted(value) if name in LISTS else [value]
         sql += f"{order} SET {identifier(name)} = {', '.join(map(literal, items))};\n"
     return sql
-
-
-def _folded(item: str) -> str:
-    """Return a name of a list as PostgreSQL reads it: in lower case, unless it is quoted."""
-    item = item.strip()
-    return item[1:-1].replace('""', '"') if item.startswith('"') else item.lower()
 
 
 def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump_text import NAME, Rows, Statement
+from citadelle.model.quoting import LISTS, listed
 
 QUALIFIED = rf"{NAME}(?:\.{NAME})?"
 # Where a statement names roles: the groups `owner`, `actor`, `grantee` and `subjects`.
@@ -92,7 +93,8 @@ class Survey:
             for option in re.finditer(r"(\w+) = ('_*')", one.shape):
                 self.options[option[1]] = one.name(option, 2)
         elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"):
-            self.settings[".".join(one.names(found)).lower()] = ", ".join(one.names(found, 2))
+            name, items = ".".join(one.names(found)).lower(), one.names(found, 2)
+            self.settings[name] = listed(items) if name in LISTS else ", ".join(items)
         elif found := one.match(rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({NAME})"):
             self.role_settings.append(f"{one.name(found, 2)} de {one.name(found)}")
 

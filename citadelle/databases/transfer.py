@@ -23,7 +23,7 @@ from citadelle.databases.filling import Filling, Outcome, Tell
 from citadelle.databases.loader import LOADER
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import conninfo, identifier, literal
+from citadelle.model.quoting import LISTS, conninfo, identifier, literal, unlisted
 from citadelle.model.topology import Topology
 
 CREATION = f"""
@@ -158,7 +158,7 @@ def entry(source: Source, roles: Collection[str]) -> str:
     )
     for role, setting in settings:
         name, _, value = setting.partition("=")
-        items = [v.strip(' "') for v in value.split(",")] if name in declared.LISTS else [value]
+        items = unlisted(value) if name in LISTS else [value]
         if role is None or role in roles:
             sql += f"ALTER ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER} "
             sql += f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"

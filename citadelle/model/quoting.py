@@ -4,16 +4,30 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 
 # PostgreSQL's NAMEDATALEN - 1, and PgBouncer's MAX_DBNAME - 1.
 NAME_BYTES = 63
 # What follows a database's name at PgBouncer: read/write, read only, one session for each client.
 ENTRIES = ("", "_ro", "_session")
+# Settings whose items are quoted one by one (GUC_LIST_QUOTE).
+LISTS = ("search_path", "temp_tablespaces")
 
 
 def identifier(name: str) -> str:
     """Return a name for SQL, pg_hba.conf and PgBouncer's hba file."""
     return '"' + name.replace('"', '""') + '"'
+
+
+def listed(names: Iterable[str]) -> str:
+    """Return names as a setting such as search_path has them."""
+    return ", ".join(one if re.fullmatch(r"[a-z0-9_$]+", one) else identifier(one) for one in names)
+
+
+def unlisted(value: str) -> list[str]:
+    """Return the names of such a setting as PostgreSQL reads them: in lower case, unless quoted."""
+    items = (item.strip() for item in re.findall(r'(?:"[^"]*"|[^,])+', value) or [""])
+    return [one[1:-1].replace('""', '"') if one.startswith('"') else one.lower() for one in items]
 
 
 def console_word(name: str) -> str:

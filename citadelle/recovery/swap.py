@@ -18,7 +18,7 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, state
 from citadelle.deploy import render
 from citadelle.model.catalog import Database, Profile
-from citadelle.model.quoting import identifier, literal, suffixed
+from citadelle.model.quoting import LISTS, identifier, literal, suffixed, unlisted
 from citadelle.model.topology import Topology
 from citadelle.model.variables import READER
 
@@ -157,10 +157,7 @@ class Swap:
         for role, setting in (*wanted["settings"], *acting):
             key, _, value = setting.partition("=")
             if role is None or role in found.roles:
-                # A list is stored with the quotes of its items.
-                items = re.findall(r'"((?:[^"]|"")*)"|([^,\s]+)', value)
-                listed = [quoted.replace('""', '"') or bare for quoted, bare in items]
-                values = ", ".join(map(literal, listed if key in declared.LISTS else [value]))
+                values = ", ".join(map(literal, unlisted(value) if key in LISTS else [value]))
                 who = identifier(role) if role else "ALL"
                 yield f"ALTER ROLE {who} IN DATABASE {name} SET {identifier(key)} = {values};\n"
 

@@ -10,6 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases import dropping, dump_text, loading
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
+from citadelle.model.quoting import unlisted
 
 END = "\n-- PostgreSQL database dump complete\n"
 ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
@@ -138,7 +139,7 @@ def test_the_database_is_declared_as_the_dump_says():
     text = (
         "SET client_encoding = 'LATIN9';\n"
         "CREATE DATABASE \"Été\" WITH ENCODING = 'LATIN9' LC_COLLATE = 'fr_FR@euro';\n"
-        "ALTER DATABASE \"Été\" SET search_path TO '$user', 'soins';\n"
+        "ALTER DATABASE \"Été\" SET search_path TO '$user', 'Soins, \"24\"';\n"
         "ALTER DATABASE \"Été\" SET session_preload_libraries TO 'x';"
     )
     survey = Survey.of(_read(text, "latin9"))
@@ -147,5 +148,6 @@ def test_the_database_is_declared_as_the_dump_says():
     assert loading.declaration(survey.name, survey) == {
         "encoding": "LATIN9",
         "locale": "fr-FR",
-        "settings": {"search_path": "$user, soins"},
+        "settings": {"search_path": '$user, "Soins, ""24"""'},
     }
+    assert unlisted(survey.settings["search_path"]) == ["$user", 'Soins, "24"']

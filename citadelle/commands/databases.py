@@ -226,7 +226,7 @@ def db_import(
 ) -> None:
     """Reprendre une base d'un autre PostgreSQL, qui sert jusqu'au dernier instant.
 
-    Elle est copiée, puis suit chaque écriture. docs/applications.md dit comment la préparer.
+    Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
     """
     with operator("une copie commencée continue, et la même commande la suit"):
         cluster = current_cluster()

@@ -1,4 +1,4 @@
--- Prépare une base à partir vers Citadelle (docs/applications.md) ; l'application continue de s'en servir.
+-- Prépare une base à partir vers Citadelle (docs/migration.md) ; l'application continue de s'en servir.
 -- Sur l'ancien serveur (PostgreSQL 11 ou plus), en superutilisateur, dans cette base :
 --     psql --dbname=dossiers --file=ancien_serveur.sql --command='\password citadelle'
 -- Rejouable : il ajoute alors les tables créées depuis.

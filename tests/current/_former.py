@@ -57,7 +57,7 @@ class Former:
         return None
 
     def prepare(self) -> None:
-        """Do as docs/applications.md says, with the file that it names."""
+        """Do as docs/migration.md says, with the file that it names."""
         self.sql((ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8"))
         self.sql(f"ALTER ROLE citadelle PASSWORD '{PASSWORD}';")
 

@@ -181,5 +181,11 @@ def remove_old(cluster: Cluster) -> list[str]:
 def _old(cluster: Cluster, machine: Machine) -> list[str]:
     current = {images.name(cluster.topology, stage) for stage in images.STAGES}
     used = set(engine.docker("ps", "--all", "--format={{.Image}}", on=machine).split())
+    # The keeper names a pods' image by its identifier: that one's last name cannot go.
+    shown = "--format={{.Repository}}:{{.Tag}} {{.ID}}"
+    said = engine.docker("image", "ls", shown, f"{cluster.name}/pod", on=machine)
+    pods = dict(row.split() for row in said.splitlines())
+    held = used - {pods.get(name) for name in current}
+    used |= {name for name, identifier in pods.items() if identifier in held}
     own = owned(cluster, "image", [machine])
     return [one for one in own if one not in current | used and _tags([one]) != {"<none>"}]

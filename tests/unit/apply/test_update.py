@@ -179,3 +179,19 @@ def test_only_unused_images_of_this_cluster_go(
 
     assert removed == ["citadelle/etcd:vieux", "bundle de citadelle/etcd:vieux"]
     assert [argv[2:] for argv in asked if argv[:2] == ("image", "rm")] == [tuple(removed)]
+
+
+@pytest.mark.parametrize(("kept", "gone"), [("aaa", "pareil"), ("bbb", "pareil vieux")])
+def test_image_of_the_keeper_stays(
+    ready: Cluster, monkeypatch: pytest.MonkeyPatch, kept: str, gone: str
+) -> None:
+    """The engine would refuse to remove it; a second name of the one in force can go."""
+    tags = {"courant": "bbb", "pareil": "bbb", "vieux": "aaa"}
+    pods = {f"citadelle/pod:{tag}": identifier for tag, identifier in tags.items()}
+    said = {"ps": kept, "image": "\n".join(map(" ".join, pods.items()))}
+    monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
+    monkeypatch.setattr(bundled, "before", lambda _: [])
+    monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
+    monkeypatch.setattr(engine, "docker", lambda word, *_, **__: said[word])
+
+    assert [*map(images.tag_of, update.remove_old(ready))] == gone.split()

@@ -35,6 +35,8 @@ SECONDS = 24 * 3600
 NOTHING = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
 # What the engine says of a path that is not there; the kernel, of a disk that is dead but mounted.
 GONE = ("bind source path does not exist", "input/output error")
+# What it says of the pods' image of release c34f391, which has no Python.
+NO_PYTHON = "executable file not found"
 # $1: the cluster's folder. A mount point shows the root of its file system, or a Btrfs subvolume.
 SURVEY = """
 import json, os, sys
@@ -122,6 +124,12 @@ class Store:
         try:
             said = self._on(path, ",readonly").run("python3", "-Ic", SURVEY, self.cluster)
         except CitadelleError as error:
+            if NO_PYTHON in str(error):
+                raise CitadelleError(
+                    f"Les images de {self.machine.name} sont trop anciennes pour examiner {path}. "
+                    "Mettez d'abord le cluster à niveau sans « disks » dans machines.yml (« invoke "
+                    "up »), puis ajoutez les disques."
+                ) from None
             if not any(words in str(error).lower() for words in GONE):
                 raise
             return Survey(mounted=False, others=[], folders={})

@@ -8,6 +8,7 @@ import yaml
 from citadelle.apply.actions import Change, Kind
 from citadelle.apply.plan import plan
 from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
 from citadelle.deploy import compose, delivery, disks
 from citadelle.prove.audit.rights import expected
 from tests.unit import factory
@@ -65,3 +66,16 @@ def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
     ]
     assert not any(action.outage for action in actions)
     assert Change("wal-pg1", "avec les données", "/srv/b") in actions[2].changes
+
+
+def test_images_without_python_are_upgraded_first(ready, monkeypatch):
+    """Those of an earlier release cannot look at a disk: the refusal says what to do."""
+
+    def docker(*argv, **_):
+        if argv[0] == "run":
+            raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
+        return {("image", "ls"): "0123456789ab", ("volume", "ls"): ""}[argv[:2]]
+
+    monkeypatch.setattr(engine, "docker", docker)
+    with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
+        disks.check(factory.cluster(ready.home, **DISKS))

@@ -55,7 +55,8 @@ def follow(keepalived: subprocess.Popen[bytes], states: int, place: list[str], t
     for number in count(1):
         if select.select([states], [], [], RENEW_SECONDS)[0]:
             # Whole lines, such as: INSTANCE "citadelle" MASTER 100
-            was, master = master, os.read(states, 65536).split()[-2] == b"MASTER"
+            # MASTER_RX_LOWER_PRI too: it has heard a rival, and stays (keepalived.conf(5)).
+            was, master = master, os.read(states, 65536).split()[-2].startswith(b"MASTER")
             if was and not master:  # a renewal may have come just after keepalived removed it
                 run(IP, "address", "delete", *place, check=False)
         if keepalived.poll() is not None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 
@@ -144,6 +146,29 @@ def test_one_holder_or_a_problem(holders, said):
     """Two holders are what a firewall makes of VRRP."""
     assert vip.problem(topology(), ["srv1"]) is None
     assert said in vip.problem(topology(), holders)
+
+
+@pytest.mark.parametrize(
+    ("said", "done"), [("MASTER_RX_LOWER_PRI", "change"), ("BACKUP", "delete"), ("FAULT", "delete")]
+)
+def test_address_follows_keepalived(said, done):
+    """The holder that hears a lesser rival says so, and still holds."""
+    holder = image_files.load("vip/holder.py")
+    holder.run = mock.Mock()
+    states, fifo = os.pipe()
+
+    def endings():
+        os.write(fifo, f'INSTANCE "citadelle" {said} 200\n'.encode())
+        yield None
+        os.write(fifo, f'INSTANCE "citadelle" {said} 200\n'.encode())
+        yield from (None, 0)
+
+    os.write(fifo, b'INSTANCE "citadelle" MASTER 200\n')
+    holder.follow(mock.Mock(poll=endings().__next__), states, [], "table")
+    os.close(states)
+    os.close(fifo)
+
+    assert [call.args[2] for call in holder.run.call_args_list] == ["change", done]
 
 
 def close_one(server):

@@ -22,6 +22,7 @@ from citadelle.clients import connect, engine
 from citadelle.deploy import containers
 from citadelle.model import vip
 from citadelle.model.cluster import Cluster
+from citadelle.model.roles import UID, Role
 from citadelle.observe import status
 from citadelle.prove.audit.reads import fresh
 from citadelle.prove.audit.vip import CONTROLS
@@ -172,9 +173,12 @@ def test_audit(served: Cluster) -> None:
     invoke(served, "audit")
 
     keepalived, table = served.topology.container("haproxy1-vip"), vip.table(served.topology)
+    # Root there may change the table, and not read another account's file.
+    read = ("cat", "/etc/citadelle/nftables.conf")
+    rules = engine.docker("exec", f"--user={UID[Role.VIP]}", keepalived, *read)
     engine.execute(keepalived, "nft", f"insert rule ip {table} entree tcp dport 22 accept")
     found = CONTROLS[0].check(fresh(served))
-    engine.execute(keepalived, "nft", "--file", "/etc/citadelle/nftables.conf")
+    engine.execute(keepalived, "nft", "--file", "-", stdin=rules.encode())
 
     assert (found.ok, found.seen) == (False, "haproxy1 : règle en trop : tcp dport 22 accept")
 

@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
+from citadelle.base.progress import wait_until
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
 from citadelle.prove import sandbox
 from tests import operator
-from tests.machines._cluster import RESERVE, UP_SECONDS, invoke
-from tests.machines._laboratory import Laboratory
+from tests.machines._cluster import BACK_SECONDS, RESERVE, UP_SECONDS, invoke
+from tests.machines._laboratory import Host, Laboratory
 from tests.several import SEVERAL
 
 # Their disks: out of the checkout, which the audit searches for secrets.
@@ -68,6 +69,17 @@ def prepared(lab: Laboratory) -> Cluster:
     return cluster
 
 
+def _hang_up(host: Host, up: subprocess.Popen[str]) -> None:
+    """End a machine's connection while Compose works by it: an idle one is just opened again."""
+    networks = ("docker", "network", "ls", "--quiet", "--filter=label=fr.citadelle.cluster")
+
+    def missing() -> str | None:
+        return None if up.poll() is not None or host.run(*networks).stdout else "aucun réseau"
+
+    wait_until(missing, f"Compose sur {host.name}", BACK_SECONDS, poll=0.1)
+    host.run("pkill", "--full", "^sshd: root")
+
+
 @pytest.fixture(scope="session")
 def cluster(lab: Laboratory, prepared: Cluster) -> Cluster:
     """Bring it up; the first try loses a machine on the way."""
@@ -80,7 +92,7 @@ def cluster(lab: Laboratory, prepared: Cluster) -> Cluster:
         for line in first.stdout:
             said += line
             if "… etcd, passerelles" in line:
-                lab.hosts["srv3"].run("pkill", "--full", "^sshd: root")
+                _hang_up(lab.hosts["srv3"], first)
         first.wait(UP_SECONDS)
     print(said)
     assert first.returncode == 2, said

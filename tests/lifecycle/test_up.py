@@ -30,6 +30,8 @@ from tests.operator import argv, environment, invoke
 STEPS = ("Livraison", "etcd, passerelles", "Quorum", "PostgreSQL : primaire", "Comptes")
 ANOTHER_SHIFT = 12000
 STEP_SECONDS = 180
+# Each look at a new port times out first; then nearly every container is replaced.
+PORTS_SECONDS = 900
 LOAD_SECONDS = 3
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -97,7 +99,7 @@ def test_every_port_changed_at_once(cluster: Cluster) -> None:
     assert new.settings.pg_port != cluster.settings.pg_port
     published = {e.port for e in new.topology.endpoints}
     assert published.isdisjoint(e.port for e in cluster.topology.endpoints)
-    done = invoke(home, "certs", "up")
+    done = invoke(home, "certs", "up", seconds=PORTS_SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     connect.round_trip(new)
 

@@ -290,9 +290,12 @@ def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None
     """Start some containers, and what they live in, as .env describes them; not ``spare``."""
     if spare:
         start_alone(cluster, [name for name in services if name not in spare])
-        return
-    options = ("--detach", "--no-build", "--remove-orphans")
-    compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
+    else:
+        options = ("--detach", "--no-build", "--remove-orphans")
+        compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
+    cut = containers.disconnected(cluster.topology, containers.look(cluster)[0])
+    if names := [name for name in cut if name in services]:
+        engine.docker("restart", *map(cluster.topology.container, names))
 
 
 def start_alone(cluster: Cluster, names: Sequence[str]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
@@ -12,8 +13,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 
-# What is said of a container that runs: its health.
-RUNNING = ("healthy", "starting", "unhealthy")
+# What is said of a container that runs: its health, or that it has lost its pod's network.
+DISCONNECTED = "disconnected"
+RUNNING = ("healthy", "starting", "unhealthy", DISCONNECTED)
 # ... and of one whose machine does not answer.
 UNKNOWN = "unknown"
 # As long as the engine waits for a check (docker/compose.yaml.j2), and a busy machine.
@@ -80,7 +82,27 @@ def words(
         name: _word(topology.container(name), found[name]) if name in found else "absent"
         for name in topology.container_names
     }
-    return seen | dict.fromkeys(unknown, UNKNOWN)
+    cut = dict.fromkeys(disconnected(topology, found), DISCONNECTED)
+    return seen | cut | dict.fromkeys(unknown, UNKNOWN)
+
+
+def disconnected(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
+    """Return the containers that run in the network that their holder had before it restarted.
+
+    That namespace has no interface left, and their health checks, on loopback, still pass.
+    """
+    started = {
+        name: datetime.fromisoformat(one["State"]["StartedAt"])
+        for name, one in found.items()
+        if one["State"]["Status"] == "running"
+    }
+    holders = {f"container:{found[name]['Id']}": since for name, since in started.items()}
+    return [
+        name
+        for name in topology.container_names
+        if name in started
+        and started[name] < holders.get(found[name]["HostConfig"]["NetworkMode"], started[name])
+    ]
 
 
 def _word(container: str, inspected: dict[str, Any]) -> str:

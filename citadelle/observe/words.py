@@ -33,7 +33,8 @@ STATES = {
     "removing": "disparaît",
     "unhealthy": "malade",
     "healthy": "sain",
-    # Ours, for one whose machine does not answer.
+    # Ours, for one whose holder has restarted, and one whose machine does not answer.
+    "disconnected": "sans réseau (« invoke up »)",
     "unknown": "inconnu",
 }
 

@@ -204,6 +204,19 @@ def test_start_after_the_engine_failed_to(cluster: Cluster) -> None:
     up(cluster.home)
 
 
+def test_pods_whose_network_restarted(cluster: Cluster) -> None:
+    """Their containers run on without an interface, and pass their own health checks."""
+    replica = next(node for node in cluster.pg if node != Patroni(cluster).leader())
+    nodes = (replica, "etcd3", "pgbouncer2")
+    engine.docker("restart", *(cluster.topology.container(f"{node}-net") for node in nodes))
+    problems = status.health(cluster).problems()
+    up(cluster.home)
+
+    for name in (*nodes, f"{replica}-gw", "pgbouncer2-metrics"):
+        assert f"{name} : sans réseau (« invoke up »)" in problems
+    assert status.observe(cluster).problems() == []
+
+
 def test_edited_file_is_put_right(cluster: Cluster) -> None:
     """What a container reads is what the project and .env give, whoever was there meanwhile."""
     path = "/volume/pgbouncer_hba.conf"

@@ -24,7 +24,9 @@ def container(status_: str, error: str = "", *, policy: str = "unless-stopped") 
     """Return what the engine shows of a container."""
     state = {"Status": status_, "Error": error, "Health": {"Status": "healthy"}}
     check = {"Healthcheck": {"Test": ["CMD", "verifie"]}}
-    return {"State": state, "HostConfig": {"RestartPolicy": {"Name": policy}}, "Config": check}
+    state["StartedAt"] = "2026-01-01T00:00:00.123456789Z"
+    host = {"RestartPolicy": {"Name": policy}, "NetworkMode": "none"}
+    return {"Id": "5f", "State": state, "HostConfig": host, "Config": check}
 
 
 REFUSAL = "cannot join network of a non running container: 5f"

@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from dotenv import dotenv_values
 
 from citadelle import pki
 from citadelle.apply import planning
@@ -76,7 +77,10 @@ def test_one_parameter_lowered_and_another_raised(cluster):
 
 def test_killed_at_each_action(cluster):
     """Each run goes a step further before it dies; the last one finishes."""
-    change_env(cluster.home, PG_SETTINGS="wal_buffers=7MB; work_mem=5MB", LOG_DAYS="99")
+    # Beside those in force: with one of them lowered, the primary would restart in place.
+    kept = dotenv_values(cluster.home.env_file)["PG_SETTINGS"]
+    settings = "; ".join(filter(None, (kept, "wal_buffers=6MB; work_mem=5MB")))
+    change_env(cluster.home, PG_SETTINGS=settings, LOG_DAYS="99")
     steps = ("Livraison", "Rechargement", "plus de lectures", ": passerelle", "Bascule par Patroni")
     for step in steps:
         with started(cluster.home, "up") as command:
@@ -85,7 +89,7 @@ def test_killed_at_each_action(cluster):
     said = succeed(cluster, "up")
 
     assert "Coupure" not in said
-    assert (shown(cluster, "wal_buffers"), shown(cluster, "work_mem")) == ({"7MB"}, {"5MB"})
+    assert (shown(cluster, "wal_buffers"), shown(cluster, "work_mem")) == ({"6MB"}, {"5MB"})
     assert plan(cluster)["actions"] == []
 
 

@@ -289,7 +289,8 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
 
     def missing() -> str | None:
         nonlocal state
-        state = patroni.state(plan.target)
+        # For /patroni, a replica without a leader opens a replication connection each time.
+        state = patroni.state(plan.target, "/primary")
         return None if _refusal(order) else _unpromoted(plan, state)
 
     try:

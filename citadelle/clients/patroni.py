@@ -58,10 +58,10 @@ class Patroni:
         said = (self.state(node).get("server_version") for node in self.topology.pg)
         return next((str(number // 10_000) for number in said if number), None)
 
-    def state(self, node: str) -> dict[str, Any]:
+    def state(self, node: str, path: str = "/patroni") -> dict[str, Any]:
         """Return what a node says of itself; nothing when it does not answer."""
         try:
-            found: dict[str, Any] = self.request(node, "GET", "/patroni").json()
+            found: dict[str, Any] = self.request(node, "GET", path).json()
         except (httpx.HTTPError, ValueError):
             return {}
         return found

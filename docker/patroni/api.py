@@ -1,20 +1,27 @@
 """Patroni's REST API, whose /metrics also has those of the monitor (docker/monitor).
 
+Its health checks do not ask a replica for its timeline: while no leader is known, Patroni opens a
+replication connection for each, on the very node that is about to be promoted.
+
 Installed in the place of Patroni's own module, kept beside it.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import Path
 
 import patroni.logical
 import patroni.shutdown  # noqa: F401  # ours, which only the daemon needs
 from patroni.api_patroni import RestApiHandler, RestApiServer
+from patroni.postgresql import Postgresql
 
 __all__ = ["RestApiServer"]
 METRICS = Path("/run/patroni/metrics")
-_write = RestApiHandler.write_response
+_write, _get = RestApiHandler.write_response, RestApiHandler.do_GET
+_timeline = Postgresql.replica_cached_timeline
+_checking = ContextVar("checking", default=False)
 
 
 def _with_metrics(
@@ -26,4 +33,21 @@ def _with_metrics(
     _write(handler, status, body, *more, **named)
 
 
+def _health_check(handler: RestApiHandler, *more: object, **named: object) -> None:
+    """Elections and /metrics go by other methods, and get the timeline of the moment."""
+    token = _checking.set(True)
+    try:
+        _get(handler, *more, **named)
+    finally:
+        _checking.reset(token)
+
+
+def _known_timeline(server: Postgresql, leader_timeline: int | None) -> object:
+    if _checking.get() and leader_timeline is None:
+        return None
+    return _timeline(server, leader_timeline)
+
+
 RestApiHandler.write_response = _with_metrics
+RestApiHandler.do_GET = _health_check
+Postgresql.replica_cached_timeline = _known_timeline

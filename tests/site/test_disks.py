@@ -2,10 +2,12 @@
 
 import json
 import os
+from datetime import timedelta
 
 import pytest
 
 from citadelle.apply import lifecycle
+from citadelle.backup import repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
@@ -26,9 +28,9 @@ SECONDS = 900
 ROWS = "SELECT count(*) FROM public.disques"
 
 
-def succeed(cluster, *task):
+def succeed(cluster, *task, stdin=""):
     """Run a task, and return what it said."""
-    done = invoke(cluster.home, *task, seconds=SECONDS)
+    done = invoke(cluster.home, *task, stdin=stdin, seconds=SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -121,6 +123,31 @@ def test_copied_again_promoted_and_backed_up(moved, loops):
     assert after != before
     assert Patroni(cluster).leader() == node
     assert rows(cluster) == 1000
+
+
+@pytest.mark.slow
+def test_restored_in_place_with_its_wal_elsewhere(moved, loops):
+    """The data put aside keep their own WAL; the restored ones get theirs on the same disk."""
+    (cluster, node), data = moved, loops[0].path / moved[0].name / f"data-{moved[1]}"
+    wal = loops[1].path / cluster.name / f"wal-{node}"
+    if Patroni(cluster).leader() != node:
+        succeed(cluster, "switchover", "--to", node)
+    former = wal / (data / "pgdata/pg_wal").readlink().name
+    with connect.connection(cluster, "rw") as rw:
+        (now,) = rw.execute("SELECT date_trunc('second', clock_timestamp())").fetchone()
+        target = now + timedelta(seconds=1)
+        rw.execute("SELECT pg_sleep_until(%s)", [target + timedelta(seconds=0.1)])
+        rw.execute("DELETE FROM public.disques")
+    sentence = f"revenir au {repository.shown(target, cluster.settings)}\n"
+    succeed(cluster, "restore", "--to", target.isoformat(), stdin=sentence)
+    restored = wal / (data / "pgdata/pg_wal").readlink().name
+
+    assert rows(cluster) == 1000
+    assert restored != former
+    assert [*restored.glob("0000*")]
+    assert [*former.glob("0000*")]
+    succeed(cluster, "restore.forget", "--yes")
+    succeed(cluster, "status")
 
 
 def test_down_then_up_without_a_disk(moved, loops):

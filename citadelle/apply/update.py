@@ -11,6 +11,7 @@ from packaging.utils import canonicalize_name
 from citadelle.apply import executor
 from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, table
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
@@ -132,9 +133,8 @@ def show(news: News) -> None:
             grid.caption = "« ? » : ni un bundle ni le verrou de Patroni ne le disent."
         console.print(grid)
         holes = sum(one.security is True for one in news.changes)
-        console.print(
-            f"{len(news.changes)} paquets à changer, dont {holes} pour une faille connue."
-        )
+        packages = quantity(len(news.changes), "paquet")
+        console.print(f"{packages} à changer, dont {holes} pour une faille connue.")
     elif news:
         console.print("Les fichiers des images ont changé dans le projet, pas leurs paquets.")
     else:

@@ -15,6 +15,7 @@ from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import Steps, table, wait_advancing
 from citadelle.clients import engine, jobs, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.planning import BACKUP_TYPES
 from citadelle.model.settings import Settings
@@ -113,6 +114,16 @@ def require(topology: Topology) -> None:
         raise CitadelleError(
             "Aucun dépôt de sauvegardes : ajoutez backup1 à machines.yml, puis « invoke certs up »."
         )
+
+
+def require_running(cluster: Cluster) -> None:
+    """As `require`, and CitadelleError when the repository's server does not run."""
+    require(cluster.topology)
+    node = cluster.topology.backup[0]
+    if (word := containers.health(cluster)[node]) == containers.UNKNOWN:
+        raise CitadelleError(f"La machine de {node} ne répond pas : voir « invoke status ».")
+    if word not in containers.RUNNING:
+        raise CitadelleError(f"{node}, le dépôt, ne tourne pas : « invoke up » le relance.")
 
 
 def open_repository(cluster: Cluster, steps: Steps) -> None:

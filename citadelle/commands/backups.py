@@ -105,7 +105,7 @@ def backup_check(_c: Context) -> None:
         cluster, steps = current_cluster(), Steps()
         topology = cluster.topology
         with steps.step("Archivage, du primaire au dépôt"):
-            backups.require(topology)
+            backups.require_running(cluster)
             segment = backups.flush(cluster)
         problems: list[str] = []
         try:

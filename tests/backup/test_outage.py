@@ -16,7 +16,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.prove.mixed import verdict
 from tests.busy._operations import succeed
-from tests.operator import change_env
+from tests.operator import change_env, invoke
 
 SEGMENT_MB = 16
 BEGUN_SECONDS = 30
@@ -117,6 +117,15 @@ def stopped(arena: Cluster) -> Iterator[None]:
         yield
     finally:
         engine.docker("start", receiver)
+
+
+def test_check_names_a_stopped_repository(arena: Cluster) -> None:
+    """The runbook of ArchivageEnEchec sends the operator there for the cause."""
+    with stopped(arena):
+        done = invoke(arena.home, "backup.check")
+
+    assert done.returncode == 2
+    assert "backup1, le dépôt, ne tourne pas" in done.stderr
 
 
 def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:

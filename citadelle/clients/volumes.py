@@ -20,9 +20,9 @@ def wipe(cluster: Cluster, node: str, directory: str, uid: int) -> None:
     run(cluster, f"data-{node}", WIPE, directory, user=uid)
 
 
-def content(cluster: Cluster, node: str, directory: str, uid: int) -> list[str]:
+def content(cluster: Cluster, node: str, directory: str, uid: int, image: str = "") -> list[str]:
     """Return the names in a directory of a node's data volume."""
-    return run(cluster, f"data-{node}", CONTENT, directory, user=uid).split()
+    return run(cluster, f"data-{node}", CONTENT, directory, user=uid, image=image).split()
 
 
 def run(
@@ -32,9 +32,13 @@ def run(
     *arguments: str,
     user: int,
     rights: Sequence[str] = (),
+    image: str = "",
 ) -> str:
-    """Run a shell script on one of the cluster's volumes, mounted at /volume."""
+    """Run a shell script on one of the cluster's volumes, mounted at /volume.
+
+    Without an ``image``, the node must have containers: that of its network is used.
+    """
     mount = f"--volume={cluster.name}_{volume}:/volume"
-    image = namespace.image(cluster.topology, volume.partition("-")[2])
+    image = image or namespace.image(cluster.topology, volume.partition("-")[2])
     container = Confined(image, user=f"{user}:{user}", rights=rights, options=[mount])
     return container.run("sh", "-c", script, "sh", *arguments, seconds=SECONDS)

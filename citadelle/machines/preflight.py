@@ -14,14 +14,15 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
-from citadelle.clients import engine
+from citadelle.clients import engine, volumes
 from citadelle.clients.confined import owned
-from citadelle.deploy import compose
+from citadelle.deploy import compose, images
 from citadelle.machines import survey, vip
 from citadelle.model import credentials
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Located, Machine
 from citadelle.model.places import NODE, refusal
+from citadelle.model.roles import UID, Role
 from citadelle.model.settings import FROZEN, MAJOR
 from citadelle.model.topology import Topology
 
@@ -83,12 +84,22 @@ def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
     One by one, `join.add` has a quorum that serves take them in, unless there is a ``reason``.
     """
     known = with_data(cluster)
-    if known & {*cluster.etcd} and (new := [node for node in cluster.etcd if node not in known]):
+    new = [node for node in cluster.etcd if node not in known]
+    if new and any(_has_run(cluster, node) for node in cluster.etcd if node in known):
         raise CitadelleError(
             f"{', '.join(new)} : un membre d'etcd n'entre que dans un cluster en marche et sain, "
             "sans autre changement. Relancez dans une minute si une machine vient de mourir, ou "
             f"retirez sa ligne de machines.yml, « invoke up », puis remettez-la.{reason}"
         )
+
+
+def _has_run(cluster: Cluster, member: str) -> bool:
+    """Tell whether a member of etcd has data: an interrupted first `up` leaves empty volumes."""
+    image = cluster.topology.there(images.name(cluster.topology, "pod"), member)
+    try:
+        return bool(volumes.content(cluster, member, "etcd", UID[Role.ETCD], image))
+    except CitadelleError:  # no image to look with: it may have
+        return True
 
 
 def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:

@@ -12,11 +12,14 @@ import psycopg
 import pytest
 from psycopg import errors
 
+from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import connect, engine, pgbouncer, volumes
-from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients.confined import WRITE_ANY, labels
 from citadelle.clients.patroni import Patroni
+from citadelle.machines import preflight
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
@@ -62,6 +65,14 @@ def interrupt(home: Home, step: str) -> int:
                 break
         process.stdout.read()
         return process.wait(STEP_SECONDS)
+
+
+def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
+    """The next one does not take the missing members of etcd for newcomers."""
+    lifecycle.have_images(cluster, Steps())
+    engine.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
+    assert preflight.with_data(cluster) == {"etcd1"}
+    assert interrupt(cluster.home, "Livraison") == 128 + signal.SIGINT
 
 
 @pytest.mark.parametrize("step", STEPS)

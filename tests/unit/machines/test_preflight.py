@@ -14,7 +14,7 @@ import pytest
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.clients import engine
+from citadelle.clients import engine, volumes
 from citadelle.deploy import compose
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
@@ -106,12 +106,21 @@ def test_stopped_member_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> Non
         preflight.refuse_strays(factory.CLUSTER)
 
 
-@pytest.mark.parametrize(("known", "new"), [(("etcd1", "etcd2"), "etcd3"), ((), "")])
+@pytest.mark.parametrize(
+    ("known", "new"),
+    [
+        ({"etcd1": ["member"], "etcd2": ["member"]}, "etcd3"),
+        ({"etcd1": [], "etcd2": ["member"]}, "etcd3"),
+        ({"etcd1": [], "etcd2": []}, ""),
+        ({}, ""),
+    ],
+)
 def test_member_joins_only_those_that_serve(
-    monkeypatch: pytest.MonkeyPatch, known: tuple[str, ...], new: str
+    monkeypatch: pytest.MonkeyPatch, known: dict[str, list[str]], new: str
 ) -> None:
     """Started beside the others' data, it would never be let in; all new, they make a cluster."""
     having(monkeypatch, *known)
+    monkeypatch.setattr(volumes, "content", lambda _cluster, node, *_: known[node])
     refused = pytest.raises(CitadelleError, match=f"^{new} : un membre") if new else nullcontext()
     with refused:
         preflight.refuse_new_members(factory.CLUSTER)

@@ -158,6 +158,16 @@ def paused(connection: Connection) -> bool:
     return {"key": "active", "value": "yes"} not in _rows(connection, "SHOW STATE")
 
 
+def held(connection: Connection) -> list[str]:
+    """Return the applications' databases whose clients wait for a RESUME."""
+    whole = paused(connection)
+    return [
+        row["name"]
+        for row in _rows(connection, "SHOW DATABASES")
+        if row["name"] != CONSOLE and (whole or str(row["paused"]) == "1")
+    ]
+
+
 def pools(connection: Connection) -> list[dict[str, Any]]:
     """Return what the pooler says of each pool (``SHOW POOLS``), its console's excepted."""
     return [row for row in _rows(connection, "SHOW POOLS") if row["database"] != CONSOLE]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import date
 from typing import Any
@@ -11,7 +12,7 @@ from typing import Any
 from citadelle import pki
 from citadelle.backup import backups, drilled, mirror, repository, vault
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import duration
+from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
 from citadelle.clients import connect, dcs, lag, pgbouncer
 from citadelle.clients.etcd import Etcd
@@ -52,6 +53,8 @@ class Status:
     refusals: dict[str, str] = field(default_factory=dict)
     # Load balancers that refused connections lately, and why (French).
     crowded: list[str] = field(default_factory=list)
+    # Poolers that have paused databases (French).
+    held: list[str] = field(default_factory=list)
     expiry: str | None = None
     # The images that run, by their identifiers.
     running: set[str] = field(default_factory=set)
@@ -180,6 +183,7 @@ class Status:
         """Return what will need somebody, in French: choices of places, refused clients, ends."""
         return [
             *rules_places.warned(self.topology),
+            *self.held,
             *self.crowded,
             *backups.warnings(self.topology, self.saved),
             *self.unfinished,
@@ -263,10 +267,12 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
     """Look at every component once; ``seen`` is its health, if the caller has it."""
     seen = seen or health(cluster)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
+    poolers = [p for p in cluster.pgbouncer if seen.containers[p] == "healthy"]
     with ThreadPoolExecutor() as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
         seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
+        held = pool.submit(_held, cluster, poolers)
         crowded = list(_crowded(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
@@ -280,6 +286,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seen,
         seconds=seconds.result(),
         crowded=crowded,
+        held=held.result(),
         expiry=pki.expiry(cluster),
         packages=packages.result(),
         watched=keys.below("succession/"),
@@ -313,6 +320,21 @@ def _refusals(
             yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
         elif leader and (reason := connect.refused_by(cluster, pooler)):
             yield pooler, f"l'application n'entre pas ({reason})"
+
+
+def _held(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
+    """Return which poolers have paused databases: a warning, since a switchover pauses them too."""
+    found = []
+    for pooler in poolers:
+        # One that does not answer is among the problems already.
+        with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
+            if names := pgbouncer.held(console):
+                more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
+                found.append(
+                    f"{pooler} : la base {names[0]}{more} est en pause, ses clients attendent "
+                    "(RESUME dans sa console : docs/alertes.md, PoolerEnPause)"
+                )
+    return found
 
 
 def _crowded(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:

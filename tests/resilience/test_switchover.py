@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import threading
 import time
@@ -160,9 +161,13 @@ def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
         try:
             steady(deadman.LIMIT_SECONDS + MARGIN_SECONDS)
             kept = held(arena)
+            warned = json.loads(invoke(arena.home, "status", "--json").stdout)["warnings"]
         finally:
             pgbouncer.resume(console, database)
     assert kept == [f"{PGBOUNCER[0]}/{database}"]
+    assert [line.partition(",")[0] for line in warned if "en pause" in line] == [
+        f"{PGBOUNCER[0]} : la base {database} est en pause"
+    ]
 
 
 def test_long_transaction_makes_it_give_up(settled: Place, arena: Cluster) -> None:

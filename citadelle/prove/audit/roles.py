@@ -90,11 +90,12 @@ SELECT p.oid::regproc || ' ' || coalesce(array_to_string(p.proconfig, ' '), 'san
 FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner WHERE p.prosecdef AND r.rolsuper;
 """
 # Of whole databases, by name, and of the cluster's own roles: only DBAs enter `postgres` too.
+# Sorted: PostgreSQL keeps them in the order in which they were first set.
 OVERRIDES = f"""
 SELECT coalesce(r.rolname, 'tous') || coalesce(' (' || d.datname || ')', '') || ' : '
     || CASE WHEN r.oid IS NULL THEN (SELECT string_agg(name, ', ' ORDER BY name COLLATE "C")
         FROM unnest(s.setconfig) AS one, lower(split_part(one, '=', 1)) AS name)
-    ELSE array_to_string(s.setconfig, ', ') END
+    ELSE (SELECT string_agg(one, ', ' ORDER BY one COLLATE "C") FROM unnest(s.setconfig) AS one) END
 FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
     LEFT JOIN pg_database d ON d.oid = s.setdatabase
 WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT') AND r.oid NOT IN {DBAS};
@@ -187,12 +188,15 @@ def _overrides(s: Settings) -> list[str]:
     readers = (s.postgres_user, s.monitoring_user)
     plain = (s.monitoring_user, s.replicator_user, s.pgbouncer_auth_user)
     empty, traced = 'search_path=""', "pgaudit.log=all"
-    patient = "statement_timeout=0, lock_timeout=0, transaction_timeout=0, idle_session_timeout=0"
+    patient = [f"{name}_timeout=0" for name in ("statement", "lock", "transaction", "idle_session")]
+    own = {
+        s.postgres_user: [empty, traced, *patient, "log_min_duration_statement=-1"],
+        s.rewind_user: [empty, traced],
+        **{user: [empty] for user in plain},
+        BACKUP_ROLE: [empty, *patient],
+    }
     return [
-        f"{s.postgres_user} : {empty}, {traced}, {patient}, log_min_duration_statement=-1",
-        f"{s.rewind_user} : {empty}, {traced}",
-        *(f"{user} : {empty}" for user in plain),
-        f"{BACKUP_ROLE} : {empty}, {patient}",
+        *(f"{user} : {', '.join(sorted(settings))}" for user, settings in own.items()),
         *(f"{user} (postgres) : search_path=public" for user in readers),
         *(
             f"tous ({one.name}) : {', '.join(sorted(dict(one.settings)))}"

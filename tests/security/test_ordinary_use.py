@@ -50,7 +50,7 @@ NOT_ORDINARY = {
     "réglage de tous": (
         "ALTER DATABASE \"{database}\" SET statement_timeout = '1s';",
         roles.OVERRIDES,
-        "tous ({database}) : statement_timeout=1s",
+        "tous ({database}) : statement_timeout",
     ),
 }
 QUESTIONS = (

@@ -20,7 +20,6 @@ from citadelle.databases import accounts
 from citadelle.model.cluster import Cluster
 from citadelle.observe import trace
 from citadelle.observe.trace import Act
-from citadelle.prove.audit import trail
 from citadelle.prove.wire import collector
 from citadelle.prove.wire.scenario import TABLE
 from tests.laboratory import PG
@@ -68,6 +67,10 @@ BEGIN
     IF current_user <> '{app}' THEN RAISE EXCEPTION 'piège : %', current_user; END IF;
 END $$;
 """
+AUDITED = (
+    "SELECT relnamespace::regnamespace || '.' || relname || ' ' || privilege_type "
+    "FROM pg_class, aclexplode(relacl) WHERE grantee = 'citadelle_audit'::regrole;"
+)
 SAMPLES = "SELECT most_common_vals FROM pg_stats WHERE tablename = 'patients_2026'"
 
 
@@ -139,7 +142,7 @@ def renamed(copy: Cluster) -> Iterator[str]:
 def test_table_is_traced_as_soon_as_it_is_named(copy: Cluster, renamed: str) -> None:
     """One that exists already: nobody has to define anything first."""
     database = copy.settings.app_database
-    found = postgres.run_sql(copy.topology, renamed, trail.AUDITED, database=database)
+    found = postgres.run_sql(copy.topology, renamed, AUDITED, database=database)
     assert f"{TABLE} SELECT" in found.splitlines()
 
 

@@ -132,7 +132,8 @@ def test_changed_file_is_taken(settled: Cluster) -> None:
         back = roll(settled, "--node", pooler, "--drain", DRAIN)
     assert (done.returncode, back.returncode) == (0, 0), done.stderr + back.stderr
     assert seen == str(was - 1)
-    assert [name for name in RESTARTED if after[name] != before[name]] == [pooler]
+    touched = [name for name in RESTARTED if after[name] != before[name]]
+    assert touched == [pooler, f"{pooler}-metrics"]
 
 
 def test_one_machine(settled: Cluster) -> None:

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 
 def test_each_machine_leads_there(cluster: Cluster) -> None:
     """The former server is followed from one machine, then from another."""
+    cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
     primary(cluster, "pg1")
     base = cluster.settings.app_database
     with running(cluster) as former:

@@ -13,6 +13,7 @@ from citadelle.prove.bench.stage import Client
 MARGIN_SECONDS = 120.0
 # Where the number of transactions is fixed: less than any path was ever seen to do.
 SLOWEST_PER_SECOND = 50.0
+SLOWEST_CONNECTIONS_PER_SECOND = 2.0
 MEGA = 1_000_000
 # A copy in each direction, this many times: a second or so on the slowest path measured.
 COPIES = 5
@@ -52,6 +53,7 @@ def run(
     if workload.connects:
         each = max(1, CONNECTION_SECONDS * per_second // path.clients)
         length = f"--transactions={each}"
+        limit = each * path.clients / SLOWEST_CONNECTIONS_PER_SECOND + MARGIN_SECONDS
     elif path.transactions:
         length = f"--transactions={path.transactions}"
     else:

@@ -197,6 +197,11 @@ def test_fixed_work_has_the_time_that_it_needs() -> None:
     # 234 per second were measured (docs/performances.md).
     assert min(limits) > 40_000 / 234
 
+    # 1,200 connections, on a machine so busy that it opens five a second.
+    direct = plan.usual(TOPOLOGY, "pg1", "10.0.0.9", (4, 1, 1)).paths[0]
+    measure.run(Client(), plan.CONNECTIONS, direct, 1, 300)
+    assert limits[-1] > 1_200 / 5
+
 
 def test_crowd_fits_the_bounds_as_shipped() -> None:
     """2,000 at two poolers, 50 at a load balancer: within what .env.example allows."""

@@ -34,7 +34,7 @@ CORE: Mapping[str, str] = {
 }
 SHORT: Markers = {name: f"{marker} and not lengthy" for name, marker in CORE.items()}
 LEVELS: Mapping[str, Markers] = {
-    CI: {**CORE, "busy": None, **dict.fromkeys(("databases", "backup", "airgap"), ESSENTIAL)},
+    CI: {**CORE, **dict.fromkeys(("databases", "busy", "backup", "airgap"), ESSENTIAL)},
     # These two sessions are the two halves of one folder.
     COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
 }

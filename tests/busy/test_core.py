@@ -18,7 +18,7 @@ from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from tests.busy._operations import felt, operation, shown, starts, succeed
 from tests.operator import change_env
 
-pytestmark = pytest.mark.disruptive
+pytestmark = [pytest.mark.disruptive, pytest.mark.essential]
 
 
 def test_failover(under_load):

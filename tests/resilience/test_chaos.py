@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.prove.chaos import mend, outcome, report, run
-from citadelle.prove.chaos.catalogue import ESSENTIAL, FAULTS, SHORT
+from citadelle.prove.chaos.catalogue import FAULTS, SHORT
 from citadelle.prove.chaos.fault import Fault, Field
 from citadelle.prove.chaos.outcome import Outcome
 
@@ -22,10 +22,9 @@ pytestmark = pytest.mark.disruptive
 def _marks(name: str) -> Iterator[pytest.MarkDecorator]:
     if name not in SHORT:
         yield pytest.mark.slow
-    if name in ESSENTIAL:
+    # CI has a switchover under load: tests/busy/test_core.py.
+    if name == "postgres-tue":
         yield pytest.mark.essential
-    if name == "bascule-planifiee":
-        yield pytest.mark.lengthy
 
 
 EVERY = [pytest.param(fault, id=fault.name, marks=[*_marks(fault.name)]) for fault in FAULTS]

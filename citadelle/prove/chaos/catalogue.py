@@ -48,8 +48,6 @@ SHORT = (
     "passerelle-tuee",
     "primaire-saccade",
 )
-# One that is planned, one that is not: what the short verification plays.
-ESSENTIAL = ("bascule-planifiee", "postgres-tue")
 
 
 def named(*names: str) -> tuple[Fault, ...]:

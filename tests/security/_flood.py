@@ -101,11 +101,12 @@ def _inner(topology: Topology) -> list[Door]:
     ]
 
 
-def attack(cluster: Cluster, mode: str) -> dict[str, dict[str, Any]]:
-    """Flood every door at once, from one address of each network; return what each granted."""
+def attack(cluster: Cluster, mode: str, only: str = "") -> dict[str, dict[str, Any]]:
+    """Flood every door, or ``only`` one, from one address a network; return what each granted."""
     targets: dict[str, list[dict[str, Any]]] = {}
     for door in doors(cluster.topology):
-        targets.setdefault(door.network, []).append(_target(cluster.topology, mode, door))
+        if only in ("", door.name):
+            targets.setdefault(door.network, []).append(_target(cluster.topology, mode, door))
     with ThreadPoolExecutor(len(targets)) as pool:
         flooded = pool.map(lambda item: run(cluster, mode, *item), targets.items())
         return {row["name"]: row for rows in flooded for row in rows}

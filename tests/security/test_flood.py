@@ -30,8 +30,8 @@ DOORS = [
 ]
 # etcd before 3.5.33 waits for ever for a handshake that does not end (GHSA-6vch-q96h-7gc3, LI-07).
 PATIENT = [f"{service}@{node}" for service in ("etcd-client", "etcd-peer") for node in ETCD]
-# Doors with a count of their own: 5000 and 5001 share one.
-ALONE = [door for door in (*DOORS, *PATIENT) if not door.startswith(("rw", "ro"))]
+# Doors with a count of their own: 5000 and 5001 share one. The poolers' has its own test.
+ALONE = [door for door in (*DOORS, *PATIENT) if not door.startswith(("rw", "ro", "pooled"))]
 # The ways that keep a connection open.
 HOLDING = [mode for mode in _flood.MODES if mode not in _flood.BRIEF]
 # What an honest client may wait for one write while two cores also serve the flood.
@@ -99,6 +99,19 @@ def test_one_address_gets_its_share_of_a_door(
     assert report[door]["tried"] > limit
     assert report[door]["given"] > 0
     assert report[door]["held"] <= limit
+
+
+@pytest.mark.parametrize("node", PGBOUNCER)
+@pytest.mark.parametrize("mode", HOLDING[:2])
+def test_one_address_gets_its_share_of_a_pooler(copy: Cluster, mode: str, node: str) -> None:
+    """Flooded alone: beside every other port, two cores open fewer connections than its limit."""
+    door = f"pooled@{node}"
+    row = _flood.attack(copy, mode, only=door)[door]
+    limit = copy.settings.pgbouncer_clients_per_address
+
+    assert row["tried"] > limit
+    assert row["given"] > 0
+    assert row["held"] <= limit
 
 
 @pytest.mark.parametrize("door", DOORS)

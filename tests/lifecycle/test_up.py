@@ -19,6 +19,7 @@ from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import connect, engine, pgbouncer, volumes
 from citadelle.clients.confined import WRITE_ANY, labels
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import compose
 from citadelle.machines import preflight
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -70,6 +71,7 @@ def interrupt(home: Home, step: str) -> int:
 def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
     """The next one does not take the missing members of etcd for newcomers."""
     lifecycle.have_images(cluster, Steps())
+    compose.write(cluster)
     engine.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
     assert preflight.with_data(cluster) == {"etcd1"}
     assert interrupt(cluster.home, "Livraison") == 128 + signal.SIGINT

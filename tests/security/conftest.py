@@ -22,8 +22,9 @@ PATIENTS = "public.patients"
 def watched() -> Iterator[tuple[Cluster, Result]]:
     """Bring the copy up and judge its wire, for the first test that needs it and all after it."""
     audited = f"{TABLE},{PATIENTS}"
-    # A flood reaches the first bound within seconds, a silent session the second within a minute.
-    small = {"LOG_MAX_MB": "200", "HAPROXY_IDLE_MINUTES": "1"}
+    # A flood reaches the first bound within seconds, a silent session the second in two minutes:
+    # the queries of test_greed.py may be silent for one.
+    small = {"LOG_MAX_MB": "200", "HAPROXY_IDLE_MINUTES": "2"}
     cluster = prove.prepare("security", TRACE_READS=audited, TRACE_WRITES=audited, **small)
     try:
         yield cluster, prove.run(cluster, REPORTS)

@@ -1,6 +1,6 @@
 """A session may be silent as long as HAPROXY_IDLE_MINUTES says: no other bound ends it before.
 
-On the copy that is one minute: longer than what any component waits for a peer that may be dead,
+On the copy that is two minutes: longer than what any component waits for a peer that may be dead,
 or for a client that proves nothing.
 """
 
@@ -19,9 +19,9 @@ from citadelle.model.cluster import Cluster
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 SERVICES = ("rw", "ro", "pooled", "pooled_ro")
-MINUTE = 60
-# How long a query says nothing: less than a minute, and more.
-SHORT, LONG = 50, 70
+BOUND = 120
+# How long a query says nothing: less than the bound, and more.
+SHORT, LONG = BOUND - 10, BOUND + 10
 
 
 @pytest.fixture(scope="module")
@@ -53,5 +53,5 @@ def test_silent_query_is_answered(
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_bound_is_the_one_of_env(ended: dict[tuple[str, int], Future[float]], service: str) -> None:
-    """And it is the one that decides, after a minute."""
-    assert MINUTE <= ended[service, LONG].result() < LONG
+    """And it is the one that decides, after two minutes."""
+    assert BOUND <= ended[service, LONG].result() < LONG

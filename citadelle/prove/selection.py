@@ -28,13 +28,16 @@ STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 # By stage, pytest's -m; None leaves it to the session.
 Markers = Mapping[str, str | None]
 ESSENTIAL = "essential and not slow"
-CORE: Mapping[str, str] = {
-    **dict.fromkeys((*STATIC, *LAYERS), "not slow"),
-    **dict.fromkeys(("clients", "watch", "security", "chaos"), ESSENTIAL),
+SHORT: Markers = {
+    **dict.fromkeys((*STATIC, *LAYERS), "not slow and not lengthy"),
+    **dict.fromkeys(("clients", "watch", "security", "chaos"), f"{ESSENTIAL} and not lengthy"),
 }
-SHORT: Markers = {name: f"{marker} and not lengthy" for name, marker in CORE.items()}
 LEVELS: Mapping[str, Markers] = {
-    CI: {**CORE, **dict.fromkeys(("databases", "busy", "backup", "airgap"), ESSENTIAL)},
+    CI: {
+        **SHORT,
+        "unit": "not slow and (essential or not lengthy)",
+        **dict.fromkeys(("busy", "backup", "airgap"), ESSENTIAL),
+    },
     # These two sessions are the two halves of one folder.
     COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
 }

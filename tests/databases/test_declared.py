@@ -42,8 +42,6 @@ CREATE FUNCTION public.abs(int, int DEFAULT 0) RETURNS int LANGUAGE sql AS 'SELE
 CREATE FUNCTION public.pi(int) RETURNS float8 LANGUAGE sql AS 'SELECT public.trap()';
 """
 
-pytestmark = pytest.mark.essential
-
 
 @pytest.fixture(scope="module", autouse=True)
 def applied(site):

@@ -74,6 +74,7 @@ def refusal(done):
     return done.stderr
 
 
+@pytest.mark.essential
 def test_renders_what_the_checkout_renders(installed, site):
     """Every file of every container."""
     rendered = installed.succeed(site.home.path, "render")

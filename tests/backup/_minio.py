@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 from citadelle.base.progress import wait_until
@@ -67,9 +67,17 @@ class Minio:
 
     def versions(self, bucket):
         """Return the path and the identifier of each version."""
-        listing = ElementTree.fromstring(self.ask("GET", f"{bucket}?versions=")[1])  # noqa: S314
-        assert listing.findtext("{*}IsTruncated") == "false"
-        rows = listing.iterfind("{*}Version")
+        rows, query = [], {"max-keys": "100", "versions": ""}
+        while True:
+            # curl signs the query as it is written: S3 wants it sorted and encoded.
+            path = f"{bucket}?{urlencode(sorted(query.items()), quote_via=quote)}"
+            page = ElementTree.fromstring(self.ask("GET", path)[1])  # noqa: S314
+            assert page.findtext("{*}IsTruncated"), ElementTree.tostring(page)
+            rows += page.iterfind("{*}Version")
+            if page.findtext("{*}IsTruncated") == "false":
+                break
+            query["key-marker"] = page.findtext("{*}NextKeyMarker")
+            query["version-id-marker"] = page.findtext("{*}NextVersionIdMarker")
         return [
             (f"{bucket}/{quote(r.findtext('{*}Key'))}", r.findtext("{*}VersionId")) for r in rows
         ]

@@ -5,9 +5,6 @@ from __future__ import annotations
 from citadelle.prove.chaos import cuts
 from citadelle.prove.chaos.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, Fault, Field
 
-# Patroni gives up on etcd after a round and `retry_timeout`, and stops PostgreSQL; only then does a
-# standby take over.
-DEMOTED_SECONDS = 16.0
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
 SILENT_SECONDS = 20.0
@@ -54,9 +51,11 @@ FAULTS = (
         inject=_from_etcd,
         restore=cuts.heal,
         expectation="Il se rétrograde de lui-même ; le réplica lui succède alors.",
-        hold_seconds=SUCCESSION_SECONDS + DEMOTED_SECONDS,
+        hold_seconds=SUCCESSION_SECONDS,
+        # Cut in the middle of a round, Patroni waits `retry_timeout` twice before it stops
+        # PostgreSQL: the lease may then end before the standby takes the lock.
+        leased=True,
         promotes=True,
-        succeeded=True,
         watched=True,
     ),
     Fault(

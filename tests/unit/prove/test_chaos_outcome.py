@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from citadelle.prove.chaos import outcome, report
+from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.chaos.fault import Fault
 from citadelle.prove.chaos.judge import Answer
 from citadelle.prove.chaos.outcome import Entrance, Sight
@@ -67,6 +68,16 @@ def test_a_fault_that_is_survived() -> None:
 def test_a_fault_that_had_its_effect(changes: dict[str, Any]) -> None:
     """It was provoked, and survived."""
     assert chaos_lab.outcome(**changes).problems() == []
+
+
+@pytest.mark.parametrize("seconds", [12.0, None], ids=["succession", "bail"])
+def test_primary_without_etcd_is_replaced_either_way(seconds: float | None) -> None:
+    """Patroni may demote it as late as the end of its lease; somebody must be promoted."""
+    (fault,) = named("primaire-sans-etcd")
+    run = chaos_lab.outcome(fault=fault, succession_seconds=seconds)
+
+    assert replace(run, watch=PROMOTED).effect() == []
+    assert run.effect() == ["la panne n'a pas eu lieu : aucun primaire n'a été promu"]
 
 
 def test_no_effect_in_one_run_of_many() -> None:

@@ -12,7 +12,7 @@ from succession.succession import DOUBT_SECONDS, REST_SECONDS, Succession
 
 from tests.unit.succession_lab import CONFIG, PREFIX, SYNC, Etcd
 
-MUTE = "ne répond pas"
+MUTE, DEMOTED = "ne répond pas", "Patroni y répond 503"
 # What is left of a lease that its holder has just renewed, in whole seconds.
 FRESH = 18
 PREFERRED = {"tags": {"failover_priority": 200}}
@@ -50,7 +50,7 @@ def log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     return caplog
 
 
-@pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (GONE, 1.0)])
+@pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
 def test_takes_the_lock(log: pytest.LogCaptureFixture, state: str, patience: float) -> None:
     """Not before its time; half of it when nobody is there any more. One line, with evidence."""
     lab = Lab()

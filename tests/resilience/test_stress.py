@@ -1,4 +1,4 @@
-"""The load on the running cluster: nothing lost, and what is lost or invented is seen."""
+"""The load on a healthy cluster: nothing lost, and what is lost or invented is seen."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
 from citadelle.prove.stress.load import Load
 from citadelle.prove.stress.plan import PATHS, LoadPlan
 from citadelle.prove.stress.run import running
@@ -37,6 +36,12 @@ Connection = psycopg.Connection[tuple[object, ...]]
 
 
 @pytest.fixture
+def cluster(arena):
+    """The arena, like every test of this folder: no other cluster may be running."""
+    return Cluster.load(arena.home)
+
+
+@pytest.fixture
 def primary(cluster: Cluster) -> Iterator[Connection]:
     """The application's own connection, by the entrance that is always open to it."""
     service = "pooled" if cluster.settings.pooling == "strict" else "rw"
@@ -45,9 +50,9 @@ def primary(cluster: Cluster) -> Iterator[Connection]:
 
 
 @pytest.fixture(params=PATHS)
-def path(request: pytest.FixtureRequest, topology: Topology) -> str:
+def path(request: pytest.FixtureRequest, cluster: Cluster) -> str:
     """Each entrance that the settings open to applications."""
-    if topology.settings.pooling == "strict" and request.param != "pooled":
+    if cluster.settings.pooling == "strict" and request.param != "pooled":
         pytest.skip("POOLING=strict : cette entrée est fermée aux applications")
     return str(request.param)
 

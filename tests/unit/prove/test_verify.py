@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 from itertools import pairwise
@@ -90,6 +91,19 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
     assert markers == {folder: {""} for folder in folders} | {
         "tests/security": {"disruptive", "not disruptive"}
     }
+
+
+@pytest.mark.lengthy
+def test_stage_with_a_cluster_of_its_own_needs_no_other():
+    """In the complete run no other is up, or it is the operator's."""
+    shared = {"unit", *selection.HARMLESS}
+    folders = {path.parent for path in ROOT.glob("tests/*/test_*.py")}
+    apart = sorted(str(folder) for folder in folders if folder.name not in shared)
+    argv = [sys.executable, "-m", "pytest", "--setup-plan", "-q", "-m", "", *apart]
+    plan = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+
+    assert " S arena" in plan
+    assert plan.count(" S cluster (fixtures used: home)") == 0
 
 
 def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, capsys):

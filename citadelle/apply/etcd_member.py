@@ -8,6 +8,7 @@ failed member »). The quorum's authentication comes back to it with the data.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
@@ -76,7 +77,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     # Once the quorum has let it go: until then its data may still be needed.
     wipe(cluster, node)
     body = {"peerURLs": [peer_url(topology, node)], "isLearner": True}
-    own = _agreed(client, "/cluster/member/add", body)["member"]["ID"]
+    own = _agreed(client, node, "/cluster/member/add", body)["member"]["ID"]
     there = urls(client)
     present = [
         known for known in topology.etcd if known == node or peer_url(topology, known) in there
@@ -114,21 +115,25 @@ def _let_go(client: Etcd, topology: Topology, node: str) -> None:
     """Remove a member from the quorum, if it is there."""
     for member in members(client):
         if member["peerURLs"] == [peer_url(topology, node)]:
-            _agreed(client, "/cluster/member/remove", {"ID": member["ID"]})
+            _agreed(client, node, "/cluster/member/remove", {"ID": member["ID"]})
 
 
-def _agreed(client: Etcd, path: str, body: dict[str, object]) -> dict[str, Any]:
-    """Change the members, once the quorum admits it, and return its answer.
+def _agreed(client: Etcd, node: str, path: str, body: dict[str, object]) -> dict[str, Any]:
+    """Add or remove a member, once one of the other voters admits it, and return its answer.
 
-    It refuses until it has been connected to every voter for five seconds (etcd's
-    strict-reconfig-check; HealthInterval in server/etcdserver/server.go).
+    A voter refuses until it has been connected to the others for five seconds (etcd's
+    strict-reconfig-check; HealthInterval in server/etcdserver/server.go). Each is asked in turn:
+    after a late dial timeout, one takes a working peer for inactive for good (etcd issue 14523).
     """
     answers: list[dict[str, Any]] = []
+    names = (member.get("name") for member in members(client) if not member.get("isLearner"))
+    voters = deque(name for name in names if name != node and name in client.topology.etcd)
 
     def refused() -> str | None:
         try:
-            answers.append(client.call(path, body))
+            answers.append(client.call(path, body, tuple(voters)))
         except EtcdError as error:
+            voters.rotate()
             return str(error)
         return None
 

@@ -133,9 +133,10 @@ def _require_primary(cluster: Cluster, known: Journal) -> None:
 
 def _rejoin(cluster: Cluster, steps: Steps, known: Journal) -> None:
     """Bring the lost members back, one by one; one that votes already is left alone."""
-    client = etcd_member.root(cluster, sight.witnesses(cluster.topology))
     for node in sight.lost(cluster.topology, cluster.etcd):
         with steps.step(f"{node} : effacé, de retour dans le quorum"):
+            # Anew: a member that joined from a snapshot knows no earlier token.
+            client = etcd_member.root(cluster, sight.witnesses(cluster.topology))
             fence.allow(cluster.topology, known.policies, node)
             if not _votes(cluster.topology, client, node):
                 etcd_member.replace(cluster, node, client)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from citadelle.apply import etcd_member
-from citadelle.clients.etcd import Member
+from citadelle.clients.etcd import EtcdError, Member
 from tests.unit.factory import CLUSTER
 
 NAMES = ("etcd1", "etcd2", "etcd3", "etcd4")
@@ -19,12 +20,17 @@ class Quorum:
     def __init__(self, leader: str) -> None:
         self.leader = leader
         self.removed: list[object] = []
+        self.topology = CLUSTER.topology
+        self.refusing: set[str] = set()
 
-    def call(self, path: str, body: dict[str, object]) -> dict[str, Any]:
+    def call(self, path: str, body: dict[str, object], nodes=NAMES) -> dict[str, Any]:
         """Answer as etcd does."""
         if path == "/maintenance/status":
             return {"leader": f"id-{self.leader}"}
         if path == "/cluster/member/remove":
+            assert body["ID"] != f"id-{nodes[0]}", "it would stop before it answers"
+            if nodes[0] in self.refusing:
+                raise EtcdError("etcdserver: unhealthy cluster")
             self.removed.append(body["ID"])
         urls = {name: [etcd_member.peer_url(CLUSTER.topology, name)] for name in NAMES}
         return {"members": [{"ID": f"id-{n}", "name": n, "peerURLs": u} for n, u in urls.items()]}
@@ -61,3 +67,14 @@ def test_one_member_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     etcd_member.leave(CLUSTER, "etcd4")
 
     assert found.removed == ["id-etcd4"]
+
+
+@pytest.mark.parametrize("admitting", ["etcd1", "etcd3", "etcd4"])
+def test_one_voter_is_enough(monkeypatch, admitting):
+    """The others take a working peer for inactive, and refuse for good."""
+    found = quorum(monkeypatch, "etcd1")
+    found.topology = SimpleNamespace(etcd=NAMES)
+    found.refusing = set(NAMES) - {admitting}
+    etcd_member.leave(CLUSTER, "etcd2")
+
+    assert found.removed == ["id-etcd2"]

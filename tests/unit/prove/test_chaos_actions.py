@@ -117,15 +117,15 @@ class Quorum:
     asked: list[tuple[str, ...]]
     learners = 0
 
-    def __init__(self, _cluster: Cluster, nodes: Sequence[str]) -> None:
-        self.token = ""
+    def __init__(self, cluster: Cluster, nodes: Sequence[str]) -> None:
+        self.token, self.topology = "", cluster.topology
         self.asked.append(tuple(nodes))
 
     def login(self, user: str, _password: str) -> None:
         """Note who asks."""
         self.calls.append(("login", {"user": user}))
 
-    def call(self, path: str, body: dict[str, object]) -> dict[str, object]:
+    def call(self, path: str, body: dict[str, object], _nodes=()) -> dict[str, object]:
         """Know etcd1 and the lost etcd2."""
         self.calls.append((path, body))
         known = [{"ID": "11", "peerURLs": [FIRST]}, {"ID": "22", "peerURLs": [PEER]}]
@@ -157,12 +157,10 @@ def test_rejoin_forgets_then_expects(engine: chaos_lab.Engine, quorum: type[Quor
     """As root; the old identity goes first, and the new one votes once it has caught up."""
     faults_etcd.rejoin(lost("etcd2"))
 
-    assert quorum.calls == [
+    assert [call for call in quorum.calls if call[0] != "/cluster/member/list"] == [
         ("login", {"user": "root"}),
-        ("/cluster/member/list", {}),
         ("/cluster/member/remove", {"ID": "22"}),
         ("/cluster/member/add", {"peerURLs": [PEER], "isLearner": True}),
-        ("/cluster/member/list", {}),
         ("/cluster/member/promote", {"ID": "23"}),
     ]
 

@@ -10,10 +10,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import etcd_member, lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine
+from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
@@ -100,6 +101,20 @@ def watched(arena: Cluster) -> Iterator[Judge]:
     lifecycle.wait_settled(arena)
 
 
+@pytest.fixture
+def witness_refuses(monkeypatch):
+    """Once it has a peer, the witness admits no member, as when it takes that peer for inactive."""
+    call = Etcd.call
+
+    def refusing(self, path, body, nodes=()):
+        asked = (nodes or self.nodes)[0]
+        if path.endswith("/add") and asked == WITNESS and len(etcd_member.members(self)) > 1:
+            raise EtcdError("etcdserver: unhealthy cluster")
+        return call(self, path, body, nodes)
+
+    monkeypatch.setattr(Etcd, "call", refusing)
+
+
 class TestHealthy:
     """What a cluster that lacks nothing answers."""
 
@@ -162,6 +177,7 @@ def test_interrupted_after_each_step(arena: Cluster, watched: Judge) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("witness_refuses")
 def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: Judge) -> None:
     """The link is cut, the preferred site writes on, and is given up: that is lost, and told."""
     with running(arena, LoadPlan(threads=4)) as load:

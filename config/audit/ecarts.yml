@@ -98,7 +98,7 @@
 - controle: LI-15
   justification: >-
     Sans collecteur désigné dans .env, les journaux restent dans les volumes de la machine. En production,
-    SYSLOG_ADDRESS, puis retirer cet écart.
+    renseigner SYSLOG_ADDRESS.
   relu_par: responsable du projet
   le: 2026-12-17
   revoir_avant: 2027-06-17

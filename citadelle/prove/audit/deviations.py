@@ -112,9 +112,11 @@ def stale(
     ``passed`` tells of every known control whether it passed.
     """
     for name, deviation in deviations.items():
+        if passed.get(name) and deviation.varies:
+            continue
         if name not in passed:
             yield f"{name} : aucun contrôle de ce nom"
-        elif passed[name] and not deviation.varies:
+        elif passed[name]:
             yield f"{name} : le contrôle est conforme, retirez l'écart"
         if not deviation.covers(today):
             yield f"{name} : relu le {deviation.reviewed}, à revoir avant le {deviation.until}"

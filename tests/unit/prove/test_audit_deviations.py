@@ -98,6 +98,13 @@ def test_entry_that_depends_on_the_machine_may_be_without_object() -> None:
     assert list(deviations.stale({"XX-01": varying}, {"XX-01": True}, TODAY)) == []
 
 
+def test_entry_without_object_here_does_not_expire() -> None:
+    """A site cannot take it out of the installed package, and would have nothing to review."""
+    varying, late = {"XX-01": Deviation(**{**vars(ACCEPTED), "varies": True})}, date(2027, 1, 1)
+    assert list(deviations.stale(varying, {"XX-01": True}, late)) == []
+    assert len(list(deviations.stale(varying, {"XX-01": False}, late))) == 1
+
+
 def test_project_s_file_names_known_controls() -> None:
     """A renamed control would lose its deviation silently."""
     assert set(deviations.load()) <= {control.identifier for control in CONTROLS}

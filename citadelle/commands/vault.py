@@ -48,7 +48,7 @@ def vault_import(_c: Context, file: str) -> None:
                 applied.adopt(current_cluster())
         console.print(
             f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
-            "données sont perdues aussi, d'abord docs/sauvegardes.md, « Tout a brûlé »."
+            "données sont perdues aussi, d'abord docs/sauvegardes.md, « Perte totale »."
         )
 
 

@@ -13,8 +13,9 @@ HEAD = """\
 
 <!-- Page générée : pytest tests/unit/test_command_reference.py --write-golden -->
 
-Chaque commande se lance par `./bootstrap invoke COMMANDE`, et plusieurs s'enchaînent :
-`./bootstrap invoke certs up`. `./bootstrap invoke --help COMMANDE` explique chaque option.
+Chaque commande se lance par `./bootstrap invoke COMMANDE` ou, [installée](installation.md), par
+`citadelle COMMANDE`. Plusieurs s'enchaînent (`certs up`), et `--help COMMANDE` explique chaque
+option.
 
 Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un défaut est trouvé,
 2 si la demande est refusée ou si la machine n'est pas prête, et 130 après Ctrl-C.

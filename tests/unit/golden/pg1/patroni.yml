@@ -167,7 +167,7 @@ bootstrap:
 # --- PostgreSQL --------------------------------------------------------------------------
 # Tout ce qui suit est LOCAL : la valeur d'ici l'emporte sur celle que /config tient dans etcd.
 # Qui aurait le certificat ET le mot de passe etcd de Patroni ne peut donc ni ouvrir un accès ni
-# imposer ces commandes (docs/securite.md, « Ce que les pods croient d'etcd »).
+# imposer ces commandes (docs/securite.md, « Filtrage de la configuration lue dans etcd »).
 postgresql:
   # Boucle locale (la passerelle) et adresse du pod (réplication entre pods).
   listen: 127.0.0.1,10.209.65.21:5432

@@ -37,7 +37,12 @@ def start(cluster: Cluster, steps: Steps) -> list[str]:
     refused = {name: said for name in left if (said := _refusal(cluster.topology, name, steps))}
     problems = [f"{name} ne part pas : {said}" for name, said in refused.items()]
     if started := [name for name in left if name not in refused]:
-        problems += _unhealthy(cluster, started, steps)
+        # PgBouncer's exporter exits without it, and the engine waits up to a minute to try again.
+        nodes = {c.node for c in cluster.topology.containers if c.name in started}
+        beside = (c.name for c in cluster.topology.containers if c.node in nodes)
+        states = containers.words(cluster.topology, found, silent)
+        retried = [name for name in beside if states[name] == "restarting"]
+        problems += unhealthy(cluster, [*started, *retried], steps)
     problems += [f"{reason} : rien n'y a été relancé." for reason in silent.values()]
     if problems:
         raise CitadelleError("\n".join(problems))
@@ -56,7 +61,7 @@ def _refusal(topology: Topology, name: str, steps: Steps) -> str:
     return ""
 
 
-def _unhealthy(cluster: Cluster, names: list[str], steps: Steps) -> list[str]:
+def unhealthy(cluster: Cluster, names: list[str], steps: Steps) -> list[str]:
     """Wait for the health of some containers; return what is late, in French."""
 
     def missing() -> str | None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import etcd_member, lifecycle, switchover
+from citadelle.apply import etcd_member, lifecycle, revive, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
@@ -106,15 +106,29 @@ def run(  # what was asked, by whom it is confirmed
     before()
     done = _hand_over(cluster, steps)
     journal.forget(cluster.home)
+    _require_healthy(cluster, steps)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
+
+
+def _returning(topology: Topology) -> tuple[str, ...]:
+    """Return the lost site's nodes that a failback starts."""
+    needed = (*topology.etcd, *topology.pg, *topology.haproxy, *topology.pgbouncer)
+    return sight.lost(topology, needed)
+
+
+def _require_healthy(cluster: Cluster, steps: Steps) -> None:
+    """Wait for all their containers; last, so that an exporter never delays the switchover."""
+    topology = cluster.topology
+    names = [name for node in _returning(topology) for name in topology.services(node)]
+    if late := revive.unhealthy(cluster, names, steps):
+        raise CitadelleError("\n".join(["Le centre préféré a repris le primaire.", *late]))
 
 
 def _require_back(cluster: Cluster) -> None:
     """Raise CitadelleError unless every lost node can come back: half a quorum is none."""
     seen, topology = containers.health(cluster), cluster.topology
     gone = (containers.UNKNOWN, "absent")
-    needed = (*topology.etcd, *topology.pg, *topology.haproxy, *topology.pgbouncer)
-    nodes = sight.lost(topology, needed)
+    nodes = _returning(topology)
     if away := [node for node in nodes if seen[topology.services(node)[0]] in gone]:
         raise CitadelleError(
             f"{', '.join(away)} : machine muette ou vide, rien n'a été changé. Rallumez-la et "

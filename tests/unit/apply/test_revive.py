@@ -90,6 +90,18 @@ def test_networks_first(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     assert fake.started == ["pg1-net", "pg1", "pgbouncer1-net", "pgbouncer1"]
 
 
+def test_exporter_of_a_late_pooler_is_waited_for(
+    monkeypatch: pytest.MonkeyPatch, home: Home
+) -> None:
+    """It exits without its pooler, and the engine waits up to a minute to start it again."""
+    restarting = container("restarting")
+    fake = Engine(pgbouncer1=FAILED, pgbouncer1_metrics=restarting, pgbouncer2_metrics=restarting)
+
+    with pytest.raises(CitadelleError, match="pgbouncer1-metrics : redémarre") as error:
+        run(monkeypatch, home, fake)
+    assert "pgbouncer2" not in str(error.value)
+
+
 def test_made_and_never_run(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     """The power went while `up` replaced it, and the engine failed on it afterwards."""
     fake = Engine(pg3_gw=container("created", REFUSAL))

@@ -34,7 +34,7 @@ from tests.several import SEVERAL
 
 # After a fault, until a new primary writes.
 AFTER_SECONDS = 20
-# Of one try; docs/machines.md has seen 3.1 to 3.7 s.
+# Of one try; docs/pannes.md has what was measured.
 GAP_SECONDS = 5.0
 PREPARED = "/opt/citadelle/relance"
 # Once srv4 has the nodes of srv3, which died.

@@ -147,27 +147,7 @@ class Status:
         found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
         if sum(m.leader for m in self.etcd) != 1:
             found.append("etcd n'a pas un chef et un seul")
-        return found + self._replication_problems()
-
-    def _replication_problems(self) -> list[str]:
-        states = {m.name: m for m in self.members}
-        found = [
-            f"{node} absent du cluster PostgreSQL"
-            for node in self.topology.pg
-            if node not in states
-        ]
-        if sum(m.role == "leader" and m.state == "running" for m in self.members) != 1:
-            found.append("pas de primaire en service")
-        found += [
-            f"{m.name} ne réplique pas ({words.state(m.state)})"
-            for m in self.members
-            if m.role != "leader" and m.state != "streaming"
-        ]
-        if self.paused:
-            found.append("Patroni est en pause, personne ne serait promu (« patronictl resume »)")
-        if not any(m.role == "sync_standby" for m in self.members):
-            found.append(NO_STANDBY)
-        return found
+        return found + replication_problems(self.topology, self.members, self.paused)
 
     def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
         """Return itself; CitadelleError when it has other problems than ``but``.
@@ -232,6 +212,24 @@ class Status:
             "lag_seconds": self.lag_seconds(member),
             "promotable_without_loss": self.promotable_without_loss(member),
         }
+
+
+def replication_problems(topology: Topology, members: list[Member], paused: bool) -> list[str]:
+    """Return the problems that Patroni's view of the cluster shows, in French."""
+    states = {m.name: m for m in members}
+    found = [f"{node} absent du cluster PostgreSQL" for node in topology.pg if node not in states]
+    if sum(m.role == "leader" and m.state == "running" for m in members) != 1:
+        found.append("pas de primaire en service")
+    found += [
+        f"{m.name} ne réplique pas ({words.state(m.state)})"
+        for m in members
+        if m.role != "leader" and m.state != "streaming"
+    ]
+    if paused:
+        found.append("Patroni est en pause, personne ne serait promu (« patronictl resume »)")
+    if not any(m.role == "sync_standby" for m in members):
+        found.append(NO_STANDBY)
+    return found
 
 
 def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:

@@ -15,6 +15,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import connect, engine
+from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
@@ -74,6 +75,9 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
 
 def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     """Return what keeps the cluster from full health; empty when every entrance serves too."""
+    # One request while a node recovers: a full look runs commands in its container, and slows it.
+    if found := status.replication_problems(cluster.topology, *Patroni(cluster).view()):
+        return found
     seen = status.observe(cluster)
     if found := seen.problems():
         return found

@@ -4,12 +4,45 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.base.progress import wait_until
+from citadelle.clients import etcd
 from citadelle.model.cluster import Cluster
-from citadelle.prove.wan import steady
+from citadelle.prove.wan import lab, steady
 from citadelle.prove.wan.link import Link
 
 SLOW = Link(latency_ms=80, jitter_ms=20, loss_percent=2)
 SECONDS = 600.0
+
+
+def _leader(client):
+    return next(member.name for member in client.members() if member.leader)
+
+
+@pytest.mark.slow
+def test_only_elections_are_counted(arena: Cluster) -> None:
+    """A remote member that loses its leader and finds it again saw none; a new leader is one."""
+    client, before = etcd.as_root(arena), steady.terms(arena)
+    try:
+        lab.cut(arena)
+        wait_until(
+            lambda: None if client.counter("etcd3", "etcd_server_has_leader") == 0 else "a un chef",
+            "etcd3",
+            etcd.QUORUM_SECONDS,
+        )
+    finally:
+        lab.off(arena)
+    etcd.wait_quorum(arena)
+    assert steady.terms(arena) == before
+
+    first = _leader(client)
+    other = "etcd2" if first == "etcd1" else "etcd1"
+    client.move_leader(first, other)
+    etcd.wait_quorum(arena)
+    after = steady.terms(arena)
+    client.move_leader(other, first)
+    etcd.wait_quorum(arena)
+
+    assert [steady.difference(before[node], after[node]) for node in arena.etcd] == [1, 1, 1]
 
 
 @pytest.mark.slow

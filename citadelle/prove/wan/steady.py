@@ -6,6 +6,7 @@ import json
 import statistics
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import console
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import postgres
-from citadelle.clients.etcd import Etcd
+from citadelle.clients.etcd import as_root
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.prove.stress import live
@@ -30,7 +31,6 @@ from citadelle.prove.wan.link import Link
 PERIOD_SECONDS = 5.0
 # An application at rest: what is tested are the timers, not the throughput.
 THREADS, WRITES_PER_SECOND = 2, 20.0
-ELECTIONS = "etcd_server_leader_changes_seen_total"
 # `replay_lag` is NULL once a standby has replayed everything and nothing new came (manual, 27.2.4).
 LAG = """
 SELECT application_name, pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn)::bigint,
@@ -99,7 +99,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
     """
     if lab.observe(cluster).placed:
         raise CitadelleError("Un lien est déjà ralenti ou coupé : « invoke wan --off » d'abord.")
-    before = _elections(cluster)
+    before = terms(cluster)
     plan = LoadPlan(threads=THREADS, rate=WRITES_PER_SECOND, duration_seconds=seconds)
     with terminated_as_interrupted():
         try:
@@ -107,7 +107,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
             console.print(placed.title(cluster.topology))
             with running(cluster, plan) as load:
                 samples = tuple(_watch(cluster, load))
-            after = _elections(cluster)
+            after = terms(cluster)
             line = tuple(lab.observe(cluster).problems())
         finally:
             with uninterrupted():
@@ -133,9 +133,16 @@ def parse(rows: str) -> dict[str, tuple[int, float]]:
     return {name: (int(behind), float(seconds)) for name, behind, seconds in found}
 
 
-def _elections(cluster: Cluster) -> dict[str, int | None]:
-    etcd = Etcd(cluster)
-    return {node: etcd.counter(node, ELECTIONS) for node in cluster.etcd}
+def terms(cluster: Cluster) -> dict[str, int | None]:
+    """Return the Raft term of each etcd member, which every election raises; None: silent.
+
+    etcd's count of leader changes also rises when a member finds the same leader again.
+    """
+    found: dict[str, int | None] = dict.fromkeys(cluster.etcd)
+    for node in found:
+        with suppress(CitadelleError):
+            found[node] = int(as_root(cluster).call("/maintenance/status", {}, (node,))["raftTerm"])
+    return found
 
 
 def difference(before: int | None, after: int | None) -> int | None:

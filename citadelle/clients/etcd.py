@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,6 +22,7 @@ from citadelle.model.topology import Topology
 
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
+AUTHENTICATE = "/auth/authenticate"
 # What Patroni remembers of a primary; the shared configuration is no part of it.
 FORGOTTEN = (
     "failover",
@@ -65,6 +67,7 @@ class Etcd:
         self.nodes = nodes or cluster.etcd
         self.tls = https.context(cluster.home, "dcs-client")
         self.token = ""
+        self._login: dict[str, object] = {}
 
     def member(self, node: str) -> Member:
         """Return the health and the role of one member."""
@@ -101,27 +104,35 @@ class Etcd:
         Raises:
             CitadelleError: with etcd's own words, or when no member answers.
         """
-        headers = {"Authorization": self.token} if self.token else {}
-        response = None
         for node in nodes or self.nodes:
-            try:
-                response = self._request(node, "POST", f"/v3{path}", body=body, headers=headers)
-                break
-            except httpx.HTTPError:
-                continue
-        if response is None:
-            raise CitadelleError(
-                f"Aucun membre etcd ne répond : voir « invoke logs --node {self.nodes[0]} »."
-            )
+            with suppress(httpx.HTTPError):
+                return self._call(node, path, body)
+        raise CitadelleError(
+            f"Aucun membre etcd ne répond : voir « invoke logs --node {self.nodes[0]} »."
+        )
+
+    def login(self, user: str, password: str) -> None:
+        """Use this user for the calls that follow."""
+        self.token, self._login = "", {"name": user, "password": password}
+        self.token = self.call(AUTHENTICATE, self._login)["token"]
+
+    def _call(self, node: str, path: str, body: dict[str, object]) -> dict[str, Any]:
+        """Log in again where the token is refused: it expires, and reaches a remote member late."""
+        try:
+            return self._post(node, path, body, self.token)
+        except EtcdError as error:
+            if not self.token or "invalid auth token" not in str(error):
+                raise
+        self.token = self._post(node, AUTHENTICATE, self._login, "")["token"]
+        return self._post(node, path, body, self.token)
+
+    def _post(self, node: str, path: str, body: dict[str, object], token: str) -> dict[str, Any]:
+        headers = {"Authorization": token} if token else {}
+        response = self._request(node, "POST", f"/v3{path}", body=body, headers=headers)
         answer: dict[str, Any] = response.json()
         if response.status_code != httpx.codes.OK:
             raise EtcdError(str(answer.get("message", answer)))
         return answer
-
-    def login(self, user: str, password: str) -> None:
-        """Use this user for the calls that follow."""
-        self.token = ""
-        self.token = self.call("/auth/authenticate", {"name": user, "password": password})["token"]
 
     def move_leader(self, leader: str, target: str) -> None:
         """Hand the leadership over, as root; only the leader itself can (etcd 3.5, MoveLeader)."""

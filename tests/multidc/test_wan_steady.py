@@ -45,6 +45,17 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
     assert [steady.difference(before[node], after[node]) for node in arena.etcd] == [1, 1, 1]
 
 
+def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
+    """It does not know yet the token that another member gave."""
+    try:
+        lab.slow(arena, Link(latency_ms=200))
+        answer = etcd.as_root(arena).call("/maintenance/status", {}, ("etcd3",))
+    finally:
+        lab.off(arena)
+
+    assert int(answer["raftTerm"]) > 0
+
+
 @pytest.mark.slow
 def test_timers_hold(arena: Cluster) -> None:
     """For etcd, Patroni and replication."""

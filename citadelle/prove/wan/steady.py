@@ -107,11 +107,11 @@ def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
             console.print(placed.title(cluster.topology))
             with running(cluster, plan) as load:
                 samples = tuple(_watch(cluster, load))
-            after = terms(cluster)
             line = tuple(lab.observe(cluster).problems())
         finally:
             with uninterrupted():
                 lab.off(cluster)
+    after = terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
     remotes = tuple(node for node in cluster.pg if cluster.topology.is_remote(node))
     return Steady(placed.title(cluster.topology), remotes, changes, samples, load.result, line)

@@ -12,6 +12,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import copying, journal, words
+from citadelle.recovery import etcd_repair
 
 STOP_SECONDS = 60
 # pg_control first: what an interruption leaves cannot be started.
@@ -46,12 +47,30 @@ def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: S
         if client.member(node).leader:
             client.move_leader(node, others[0])
         etcd_member.replace(cluster, node, client)
-        wait_until(
-            lambda: None if client.member(node).healthy else "muet",
-            node,
-            etcd_member.MEMBER_SECONDS,
-            f"Voir « invoke logs --node {node} ».",
-        )
+        advice = f"Voir « invoke logs --node {node} »."
+        wait_until(lambda: _behind(client, node), node, etcd_member.MEMBER_SECONDS, advice)
+    # It has replayed etcd's log: a former overflow in there raises NOSPACE again, for all members.
+    if client.member(node).alarm == "NOSPACE":
+        etcd_repair.reclaim(cluster, _keep_keys, steps)
+
+    def unhealthy() -> str | None:
+        member = client.member(node)
+        return None if member.healthy else member.problem
+
+    wait_until(unhealthy, node, etcd_member.MEMBER_SECONDS, advice)
+
+
+def _behind(client: Etcd, node: str) -> str | None:
+    """Write through a member, which answers once it has applied all that came before."""
+    try:
+        client.call("/lease/grant", {"TTL": 1}, (node,))
+    except CitadelleError as error:
+        return None if "space exceeded" in str(error) else str(error)
+    return None
+
+
+def _keep_keys(_keys: list[str]) -> None:
+    raise CitadelleError("etcd est plein (NOSPACE) de clés étrangères : « invoke etcd.repair ».")
 
 
 def _majority(cluster: Cluster, node: str) -> list[str]:

@@ -56,7 +56,10 @@ def test_etcd_at_its_quota(scene):
 
 
 def test_etcd_members_rebuilt(scene):
-    """One, even the leader, but not without a majority of others; then all."""
+    """One, even the leader, but not without a majority of others; then all.
+
+    After the test above, the new member replays its overflow, and may raise NOSPACE again.
+    """
     containers.kill(scene, scene.etcd_followers[0])
     assert "majorité" in scene.task("node.rebuild", scene.etcd_leader, "--yes", code=2)
     containers.revive(scene)

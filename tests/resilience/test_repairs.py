@@ -54,12 +54,14 @@ def test_etcd_at_its_quota(scene):
     scene.task("etcd.repair", "--yes")
     assert scene.status()["leader"] == scene.primary
 
+    # A new member replays that overflow, and one in three or so raises NOSPACE again.
+    for member in 2 * scene.cluster.etcd:
+        scene.task("node.rebuild", member, "--yes")
+    assert scene.status()["leader"] == scene.primary
+
 
 def test_etcd_members_rebuilt(scene):
-    """One, even the leader, but not without a majority of others; then all.
-
-    After the test above, the new member replays its overflow, and may raise NOSPACE again.
-    """
+    """One, even the leader, but not without a majority of others; then all."""
     containers.kill(scene, scene.etcd_followers[0])
     assert "majorité" in scene.task("node.rebuild", scene.etcd_leader, "--yes", code=2)
     containers.revive(scene)

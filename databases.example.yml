@@ -17,8 +17,10 @@ databases:
     settings:
       work_mem: 32MB
       search_path: public, recherche
-    # Par PgBouncer : « transaction », ou « session » si l'application garde un état d'une transaction à l'autre.
+    # Mode des entrées NOM et NOM_ro de PgBouncer : « transaction » ou « session ». NOM_session est toujours en session.
     pool_mode: transaction
+    # En mode transaction, un état de session : « refus » ou « avertissement » ; sinon PGBOUNCER_SESSION_STATE (.env).
+    session_state: refus
     # Connexions réservées à cette base sur chaque PgBouncer ; sinon, elles suivent la demande.
     pool_size: 10
     # Tables dont la trace d'audit garde les lectures, et les écritures (docs/trace.md).

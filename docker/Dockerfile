@@ -160,10 +160,12 @@ RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev &&
     done \
  && rm -rf /var/lib/apt/lists/*
 COPY announce/*.c announce/*.h /tmp/
+COPY preload/read_hook.c /tmp/preload/
 RUN for major in 17 ${PG_MAJOR}; do \
       place=/tmp/lib/${major}/lib && mkdir -p $place \
       && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \
-           -o $place/announce.so /tmp/*.c || exit; \
+           -o $place/announce.so /tmp/*.c \
+      && gcc -O2 -Wall -Werror -fPIC -shared -o $place/read_hook.so /tmp/preload/read_hook.c || exit; \
     done
 
 # PostgreSQL's packages: installed while Patroni's wheels are built.

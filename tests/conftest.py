@@ -6,6 +6,7 @@ Unit tests use none of this. ``CITADELLE_HOME`` names the cluster (see citadelle
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import Generator
 
 import pluggy
@@ -16,6 +17,7 @@ from testinfra.host import Host
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.base.workspace import home as current_home
+from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model import env_file, passwords
@@ -75,6 +77,16 @@ def leader(cluster: Cluster) -> str:
     name = Patroni(cluster).leader()
     assert name is not None
     return name
+
+
+@pytest.fixture(scope="session")
+def needs_forgotten(cluster: Cluster) -> Generator[None, None, None]:
+    """Keep the session state that tests make on purpose out of `doctor` and the live page."""
+    start = time.monotonic()
+    yield
+    for node in cluster.pg:
+        order = f"SET citadelle.forget_needs = {time.monotonic() - start + 2:.0f};"
+        postgres.run_sql(cluster.topology, node, order)
 
 
 class Containers:

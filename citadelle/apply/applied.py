@@ -81,6 +81,8 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
         found |= {f"{node.name}, disque {key}": path for key, path in node.disks}
     found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
+    chosen = (one for one in settings.declared.databases if one.session_state)
+    found |= {f"base {one.name}, session_state": one.session_state for one in chosen}
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
     names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
     paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))

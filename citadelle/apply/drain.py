@@ -41,10 +41,12 @@ class Wait:
     """What comes before a pause."""
 
     patience: Patience = field(default_factory=Patience)
-    # The primary's direct sessions will be cut: their transactions are waited for too.
+    # The primary stops: its direct transactions are waited for too, its session entries drained.
     direct: bool = False
     # What must just have been done when clients are held.
     prepare: Callable[[], object] | None = None
+    # The session entries are drained although the primary stays.
+    sessions: bool = False
 
 
 class Poolers(Protocol):

@@ -15,7 +15,7 @@ from functools import partial
 
 import httpx
 
-from citadelle.apply import disks, lifecycle, pause, switchover
+from citadelle.apply import disks, lifecycle, pause, sessions, switchover
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.drain import HELD_SECONDS, Wait
 from citadelle.apply.lifecycle import STOP_SECONDS
@@ -224,7 +224,7 @@ def _balancer(roll: Roll, action: Action) -> None:
     if wrong := haproxy.unsettled(balancers.routes(), leader):
         raise CitadelleError(f"{wrong} : pas le moment.")
     with (
-        pause.paused(roll.cluster, roll.steps, wait=Wait(roll.patience)) as held,
+        pause.paused(roll.cluster, roll.steps, wait=Wait(roll.patience, sessions=True)) as held,
         roll.steps.step(f"{node} : redémarrage"),
     ):
         _renew(roll, action, [node])
@@ -267,25 +267,28 @@ def _pooler(roll: Roll, action: Action) -> None:
                     f"PAUSE {console_word(d.name)}",
                     stack.enter_context(pgbouncer.opened(roll.cluster, node)),
                 )
-                for d in pgbouncer.databases(topology, node, console)
+                for d in pgbouncer.databases(topology, node, console, sessions=True)
             ]
             try:
                 pgbouncer.close_port(console)
-                left = _drain(roll, node, console)
+                left = _drain(roll, node, console, [o for o in waiting if o.database.session])
             except BaseException:
                 # Its port stays closed to new clients until a restart, and no check sees it.
                 _renew(roll, action, topology.services(node))
                 raise
         with roll.steps.step(f"{node} : redémarrage"):
             if left:
-                _cut(roll, node, left, waiting)
+                _cut(roll, node, left, [o for o in waiting if not o.database.session])
             _renew(roll, action, topology.services(node))
 
 
-def _drain(roll: Roll, node: str, console: Connection) -> int:
+def _drain(roll: Roll, node: str, console: Connection, pause_sessions: list[Order]) -> int:
     """Wait for clients to leave, then close the idle ones; return how many are left."""
     late = left = _wait_gone(console, roll.drain_seconds)
     if late:
+        entries = [order.database for order in pgbouncer.give(pause_sessions, pause.SENT_SECONDS)]
+        if not sessions.drain(roll.cluster, {node: console}, entries, _last_wait(roll)):
+            roll.notes.append(f"{node} : des sessions ont été coupées dans une transaction.")
         pgbouncer.close_sessions(console)
     for idle in IDLE_SECONDS:
         if left:
@@ -312,11 +315,16 @@ def _wait_gone(console: Connection, seconds: float) -> int:
     return 0
 
 
-def _cut(roll: Roll, node: str, left: int, waiting: list[Order]) -> None:
-    """Let transactions end before connections are closed; say what clients will see."""
+def _last_wait(roll: Roll) -> float:
+    """Return how long a pooler's last transactions may take, in seconds."""
     patience = roll.patience
     most = patience.wait if patience.terminate_after is None else patience.terminate_after
     # Only this pooler's last clients wait meanwhile, and for less than query_wait_timeout.
-    late = pgbouncer.give(waiting, max(PAUSE_SECONDS, min(most, HELD_SECONDS)))
+    return max(PAUSE_SECONDS, min(most, HELD_SECONDS))
+
+
+def _cut(roll: Roll, node: str, left: int, waiting: list[Order]) -> None:
+    """Let transactions end before connections are closed; say what clients will see."""
+    late = pgbouncer.give(waiting, _last_wait(roll))
     how = "peut-être dans une transaction" if late else "entre deux transactions"
     roll.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import psycopg
 
-from citadelle.apply import deadman
+from citadelle.apply import deadman, sessions
 from citadelle.apply.drain import Drain, Wait
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -116,7 +116,8 @@ def paused(
         with steps.step("Consoles et garde des PgBouncer"):
             deadman.wait_ended(cluster.topology)
             consoles = stack.enter_context(pgbouncer.consoles(cluster))
-            databases = [d for d in found(cluster.topology, consoles) if wanted(d)]
+            known = found(cluster.topology, consoles, with_sessions=wait.direct or wait.sessions)
+            databases = [d for d in known if wanted(d)]
             switch = deadman.arm(cluster.topology, databases, seconds)
             if seconds > deadman.TIMER_SECONDS:
                 stack.enter_context(_patient(consoles.values(), seconds))
@@ -151,9 +152,7 @@ class _Holder:
         while True:
             with self._orders(self.databases) as orders:
                 drain.wait()
-                self.keep_alive(0)
-                self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS
-                if not (missed := self._give(orders, PAUSE_SECONDS)):
+                if not (missed := self._pause_all(orders)):
                     return
             if drain.expired() or any(order.error for order in missed):
                 reasons = {order.error or f"plus de {PAUSE_SECONDS:.0f} s" for order in missed}
@@ -164,6 +163,21 @@ class _Holder:
                 )
             self.pause.resume()
             drain.again()
+
+    def _pause_all(self, orders: Sequence[Order]) -> list[Order]:
+        """Return the orders that failed. Sessions first: the other clients go on meanwhile."""
+        self.keep_alive(0)
+        if first := [order for order in orders if order.database.session]:
+            late = self._give(first, SENT_SECONDS)
+            if refused := [order for order in late if order.error]:
+                return refused
+            if late:
+                entries = [order.database for order in late]
+                if not sessions.drain(self.cluster, self.consoles, entries, PAUSE_SECONDS):
+                    return late
+                self.keep_alive(0)
+        self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS
+        return self._give([order for order in orders if not order.database.session], PAUSE_SECONDS)
 
     def begin(self, name: str) -> None:
         """Pause one database, without waiting for its transactions."""
@@ -210,9 +224,15 @@ def _patient(consoles: Collection[Connection], seconds: int) -> Iterator[None]:
                 pgbouncer.read_again(connection)
 
 
-def found(topology: Topology, consoles: dict[str, Connection]) -> list[Database]:
+def found(
+    topology: Topology, consoles: dict[str, Connection], *, with_sessions: bool = True
+) -> list[Database]:
     """Return the databases of every pooler; CitadelleError when one is paused on purpose."""
-    databases = [d for name, c in consoles.items() for d in pgbouncer.databases(topology, name, c)]
+    databases = [
+        d
+        for name, c in consoles.items()
+        for d in pgbouncer.databases(topology, name, c, sessions=with_sessions)
+    ]
     stopped = [name for name, connection in consoles.items() if pgbouncer.paused(connection)]
     already = stopped + [pgbouncer.names([d]) for d in databases if d.paused]
     if already:

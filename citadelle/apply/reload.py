@@ -137,7 +137,7 @@ def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
 
 def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
     order_pooler(cluster, container.name)
-    entries = pools.entries(cluster.settings)
+    entries = pools.entries(cluster.topology)
     wanted = {one.name: (one.port, one.most, one.session) for one in entries}
     with pgbouncer.opened(cluster, container.name) as connection:
         if pgbouncer.served(connection) != wanted:

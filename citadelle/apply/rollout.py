@@ -20,7 +20,7 @@ from citadelle.model.roles import Container
 from citadelle.model.topology import Topology
 from citadelle.observe.status import Status
 
-POOLED_WAIT = "les clients du pooler attendent, sans erreur"
+POOLED_WAIT = "les clients du pooler attendent, sans erreur (en mode session, ils se reconnectent)"
 WRITERS_CUT = f"{POOLED_WAIT} ; les sessions directes du primaire sont coupées"
 VIP_MOVES = "si sa machine porte l'adresse virtuelle, les sessions qui y passent sont coupées"
 VIP_GONE = "sa machine ne sert plus l'adresse virtuelle"

@@ -48,6 +48,7 @@ class Database:
     name: str
     read_only: bool
     paused: bool
+    session: bool = False
 
 
 @dataclass
@@ -120,26 +121,38 @@ def opened(cluster: Cluster, pooler: str) -> closing[Connection]:
     return closing(console(cluster, pooler))
 
 
-def databases(topology: Topology, pooler: str, connection: Connection) -> list[Database]:
+def databases(
+    topology: Topology, pooler: str, connection: Connection, *, sessions: bool = False
+) -> list[Database]:
     """Return the databases that can be paused, as the pooler has them now; its lookups' too.
 
-    Not those of sessions: PAUSE would wait until each client has left.
+    The primary's session entries on request only: their PAUSE waits until each client has left.
     """
     read_only = topology.settings.haproxy_ro_port
-    return [
-        Database(pooler, row["name"], int(row["port"]) == read_only, str(row["paused"]) == "1")
+    found = (
+        Database(
+            pooler,
+            row["name"],
+            int(row["port"]) == read_only,
+            str(row["paused"]) == "1",
+            row["pool_mode"] == SESSION,
+        )
         for row in _rows(connection, "SHOW DATABASES")
-        if row["name"] != CONSOLE and row["pool_mode"] != SESSION
-    ]
+        if row["name"] != CONSOLE
+    )
+    return [one for one in found if not one.session or (sessions and not one.read_only)]
 
 
 def served(connection: Connection) -> dict[str, tuple[int, int, bool]]:
     """Return, for the applications' databases, the port, the bound, and whether by session."""
-    return {
-        row["name"]: (int(row["port"]), int(row["max_connections"]), row["pool_mode"] == SESSION)
-        for row in _rows(connection, "SHOW DATABASES")
-        if row["name"] not in (CONSOLE, "postgres")
-    }
+    found = {}
+    for row in _rows(connection, "SHOW DATABASES"):
+        if row["name"] not in (CONSOLE, "postgres"):
+            session = row["pool_mode"] == SESSION
+            # The other of the two follows the demand.
+            bound = row["pool_size" if session else "max_connections"]
+            found[row["name"]] = (int(row["port"]), int(bound), session)
+    return found
 
 
 def read_again(connection: Connection) -> None:
@@ -181,6 +194,11 @@ def logging_in(connection: Connection) -> int:
 def client_rows(connection: Connection) -> list[dict[str, Any]]:
     """Return what the pooler says of each client (``SHOW CLIENTS``), consoles excepted."""
     return [row for row in _rows(connection, "SHOW CLIENTS") if row["database"] != CONSOLE]
+
+
+def server_rows(connection: Connection) -> list[dict[str, Any]]:
+    """Return what the pooler says of each connection to PostgreSQL (``SHOW SERVERS``)."""
+    return _rows(connection, "SHOW SERVERS")
 
 
 def clients(connection: Connection) -> int:

@@ -280,11 +280,17 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
     lines = [
         f"Base : {name}, utilisateur : {role}",
         f"Mot de passe, montré cette seule fois : {password}",
-        address("pooled", quoting.entry(name, suffix)),
     ]
-    if not suffix and s.catalog.database(name).pool_mode != "session":
-        lines += ["Si l'application garde un état de session (PREPARE, LISTEN, SET) :"]
-        lines += [address("pooled", quoting.entry(name, "_session"))]
+    own = address("pooled", quoting.entry(name, suffix))
+    if s.catalog.database(name).pool_mode == "session":
+        lines += [own]
+    else:
+        where = ", sur les réplicas" if suffix else ""
+        lines += [
+            address("pooled", quoting.entry(name, "_session")),
+            f"En mode transaction{where}, si le logiciel s'y prête (docs/applications.md) :",
+            own,
+        ]
     if s.pooling != "strict":
         lines += ["Sans PgBouncer :", address("ro" if suffix else "rw", name)]
     console.print(plain("\n".join(lines)), soft_wrap=True, highlight=False)

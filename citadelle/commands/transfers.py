@@ -133,6 +133,7 @@ def _like(one: Database) -> dict[str, object]:
         "extensions": {extension.name: extension.schema or None for extension in one.extensions},
         "settings": dict(one.settings),
         "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
+        "session_state": one.session_state,
         "servers": {
             v.name: {"database": v.database, "address": v.address, "port": v.port}
             for v in one.servers

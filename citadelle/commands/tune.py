@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from invoke.context import Context
 from invoke.tasks import task
@@ -13,9 +13,10 @@ from citadelle.base.numbers import count, quantity
 from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, current_cluster, operator
 from citadelle.machines import survey
-from citadelle.model import env, sizing, tuning
+from citadelle.model import env, pools, sizing, tuning
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
+from citadelle.observe import pooling
 
 NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
 
@@ -54,9 +55,22 @@ def _proposed(cluster: Cluster) -> dict[str, str]:
             f"Attention : il faut {count(proposed.pg_memory_mb)} Mio à chaque PostgreSQL, plus que "
             "sa part. Ajoutez de la mémoire, ou baissez PG_MAX_CONNECTIONS."
         )
-    for warning in tuning.oversized(proposed):
+    for warning in (*tuning.oversized(proposed), *_short_of_sessions(cluster)):
         console.print(plain(f"Attention : {warning}."))
     return sizing.variables(proposed, advice)
+
+
+def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
+    """Yield when PG_MAX_CONNECTIONS is short: for today's clients, and for a pool by database."""
+    topology, s = cluster.topology, cluster.settings
+    for row in pooling.shortage(topology, pooling.pool_rows(cluster)):
+        yield f"{row['text']}. Il faut PG_MAX_CONNECTIONS={row['needed']}"
+    needed = pools.connections_needed(topology, [pools.USUAL_POOL] * len(s.databases))
+    if needed > s.pg_max_connections:
+        yield (
+            f"si chacune des {len(s.databases)} bases a un pool de {pools.USUAL_POOL} connexions "
+            f"en mode session, il faut PG_MAX_CONNECTIONS={needed}"
+        )
 
 
 def _size(machine: Machine) -> sizing.Size:

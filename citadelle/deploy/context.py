@@ -49,6 +49,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "pg": topology.pg,
         "haproxy": topology.haproxy,
         "direct": topology.direct_connections,
+        "sessions": pools.session_room(topology),
         "direct_per_address": topology.direct_per_address,
         "mark": names.MARK if names.of(topology, container) else None,
     }
@@ -171,7 +172,7 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "machine": topology.gateway_address("front"),
         "upstream": LOAD_BALANCERS,
         "accesses": topology.settings.catalog.accesses(),
-        "entries": pools.entries(topology.settings),
+        "entries": pools.entries(topology),
         "protocols": client_tls.pooler_protocols(topology.settings),
         "ciphers": client_tls.CIPHERS,
     }

@@ -45,7 +45,9 @@ FILES = {
 # Roles that keep their certificates in memory; the others read them for each connection.
 CACHES_CERTIFICATES = (Role.PG, Role.GATEWAY, Role.HAPROXY, Role.PGBOUNCER, Role.AGENT, Role.BACKUP)
 # What RELOAD leaves as it is (PgBouncer's SHOW CONFIG, column « changeable »).
-POOLER_AT_START = re.compile(rb"^(?:listen_|unix_socket_|pkt_buf|so_reuseport).*$", re.MULTILINE)
+POOLER_AT_START = re.compile(
+    rb"^(?:listen_|unix_socket_|pkt_buf|so_reuseport|track_extra_).*$", re.MULTILINE
+)
 
 
 def is_leaf(path: str) -> bool:

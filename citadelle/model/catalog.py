@@ -21,6 +21,9 @@ DBA_POWERS = (
 )
 STATISTICS = "postgres"
 
+# What a transaction pool does about session state whose loss would change results.
+SESSION_STATES = ("refus", "avertissement")
+
 Pairs = tuple[tuple[str, str], ...]
 
 
@@ -85,6 +88,8 @@ class Database:
     settings: Pairs = ()
     pool_mode: str = "transaction"
     pool_size: int = 0
+    # Empty: as PGBOUNCER_SESSION_STATE. Not in repr, whose digest earlier releases have stored.
+    session_state: str = field(default="", repr=False)
     # Tables as schema.table, each with the rights whose use the audit trail records.
     audited: Pairs = ()
     slots: tuple[Slot, ...] = ()

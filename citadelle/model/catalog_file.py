@@ -21,6 +21,7 @@ from yaml import MappingNode, Node, ScalarNode, SequenceNode
 from citadelle.base.errors import CitadelleError
 from citadelle.model import quoting, spelling, tuning, variables
 from citadelle.model.catalog import (
+    SESSION_STATES,
     Catalog,
     Database,
     Extension,
@@ -281,6 +282,7 @@ class _Reader:
                 "settings": self._settings,
                 "pool_mode": _one(lambda word: spelling.chosen(word, ("transaction", "session"))),
                 "pool_size": _one(partial(_number, 1, 1000)),
+                "session_state": _one(lambda word: spelling.chosen(word, SESSION_STATES)),
                 **dict.fromkeys(AUDITED, _list(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),

@@ -38,7 +38,8 @@ def fitted(values: Mapping[str, str]) -> dict[str, str]:
         # What is no number is refused with its name, afterwards.
         return int(values[name]) if values[name].strip().isdecimal() else 0
 
-    found = {}
+    # Its applications ran without refusals: they start when the operator says so.
+    found = {"PGBOUNCER_SESSION_STATE": "avertissement"}
     memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
     if memory > number("PG_MEMORY_MB"):
         found["PG_MEMORY_MB"] = str(memory)

@@ -14,7 +14,7 @@ from ipaddress import IPv4Interface, IPv4Network
 from citadelle.model import network_variables as net
 from citadelle.model import tuning
 from citadelle.model import variables as v
-from citadelle.model.catalog import Catalog, Database
+from citadelle.model.catalog import SESSION_STATES, Catalog, Database
 from citadelle.model.planning import Appointment
 from citadelle.model.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.variables import Secret
@@ -118,6 +118,7 @@ class Settings:
     pgbouncer_sessions: int = v.integer(1, 999)
     pgbouncer_max_clients: int = v.integer(10, 50000)
     pgbouncer_client_address: str = v.choice("oui", "non")
+    pgbouncer_session_state: str = v.choice(*SESSION_STATES)
 
     haproxy_ro_preference: str = v.choice("locale", "toutes")
     haproxy_ro_primary: str = v.choice("jamais", "secours")
@@ -225,7 +226,7 @@ class Settings:
 
     @property
     def pooler_connections(self) -> int:
-        """The connections that one PgBouncer opens at most to the primary."""
+        """The connections to the primary that direct clients leave to one PgBouncer."""
         return self.pgbouncer_pool_size + POOLER_EXTRA
 
     @property

@@ -17,6 +17,8 @@ SYNONYMS = {
     **dict.fromkeys(("o", "yes", "y", "true", "vrai", "on", "1"), "oui"),
     **dict.fromkeys(("n", "no", "false", "faux", "off", "0"), "non"),
     "never": "jamais",
+    **dict.fromkeys(("refuse", "refuser"), "refus"),
+    **dict.fromkeys(("warn", "warning", "avertir"), "avertissement"),
 }
 # The order of bytes, or a language and its variants (BCP 47), as ICU takes them; then what the
 # name of a POSIX locale has besides and that does not change the order.

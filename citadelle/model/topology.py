@@ -285,7 +285,7 @@ class Topology:
     def direct_connections(self) -> int:
         """The connections that one PostgreSQL takes at most from applications by 5000 or 5001.
 
-        What is left once the PgBouncer have theirs: pooled clients always keep their place.
+        What is left once the PgBouncer have theirs; their session entries draw on it too.
         """
         s = self.settings
         return s.pg_max_connections - len(self.pgbouncer) * s.pooler_connections - PG_RESERVED

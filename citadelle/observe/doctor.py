@@ -11,7 +11,7 @@ from rich.markup import escape
 
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
-from citadelle.model.quoting import identifier
+from citadelle.model.quoting import entry, identifier
 from citadelle.observe.status import Status
 from citadelle.observe.vitals import Row, Vitals
 
@@ -185,7 +185,7 @@ def _connections(vitals: Vitals) -> Iterator[Advice]:
             Urgency.SOON,
             f"{row['used']} connexions à PostgreSQL sur {row['most']}",
             "Les suivantes seront refusées.",
-            "faites passer les applications par PgBouncer, ou augmentez PG_MAX_CONNECTIONS",
+            "augmentez PG_MAX_CONNECTIONS, ou passez des applications en mode transaction",
         )
 
 
@@ -197,8 +197,33 @@ def _pools(vitals: Vitals) -> Iterator[Advice]:
                 f"{row['name']} : {quantity(int(row['cl_waiting']), 'client')} en attente, depuis "
                 f"{row['maxwait']} s",
                 "Toutes les connexions du pool servent : requêtes lentes, ou pool trop petit.",
-                "cherchez les requêtes lentes (pg_stat_activity), puis PGBOUNCER_POOL_SIZE",
+                "réduisez le pool de l'application, ou augmentez PG_MAX_CONNECTIONS"
+                if row.get("shares_sessions")
+                else "cherchez les requêtes lentes (pg_stat_activity), puis PGBOUNCER_POOL_SIZE",
             )
+
+
+def _shortage(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["shortage"]:
+        yield Advice(
+            Urgency.SOON,
+            row["text"],
+            "Au-delà, un client attend le départ d'un autre, puis échoue (query_wait_timeout).",
+            f"PG_MAX_CONNECTIONS={row['needed']} dans .env, puis « invoke up » ; ou réduisez les "
+            "pools des applications",
+        )
+
+
+def _needs(vitals: Vitals) -> Iterator[Advice]:
+    for row in vitals["needs"]:
+        yield Advice(
+            Urgency.SOON,
+            f"Base {row['base']}, rôle {row['role']}, application "
+            f"{row['application'] or '(sans nom)'} : {', '.join(row['kinds'])}",
+            "Le mode transaction de PgBouncer refuse ou perd cet état de session ; la dernière "
+            f"fois il y a {duration(row['seconds'])}.",
+            f"dans l'adresse de cette application, nommez la base {entry(row['base'], '_session')}",
+        )
 
 
 def _spills(vitals: Vitals) -> Iterator[Advice]:
@@ -289,6 +314,8 @@ RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
     _transactions,
     _connections,
     _pools,
+    _shortage,
+    _needs,
     _tables,
     _indexes,
     _sequences,

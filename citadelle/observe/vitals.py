@@ -6,16 +6,15 @@ Only the system's own views and functions are read, whatever the application cal
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import Any
 
-from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, pgbouncer, postgres
+from citadelle.clients import engine, postgres
 from citadelle.databases import declared, state
 from citadelle.model import quoting
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+from citadelle.observe import pooling
 
 Row = dict[str, Any]
 # The rows of each query below, by its name.
@@ -105,7 +104,10 @@ def read(cluster: Cluster, primary: str) -> Vitals:
     own = {slot.name for slot in s.catalog.slots}
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
     names = [row["name"] for row in found["databases"] if not row["closed"]]
-    return {**found, **_inside(topology, primary, names), "pools": list(_pools(cluster))}
+    found["pools"] = list(pooling.pool_rows(cluster))
+    found["shortage"] = list(pooling.shortage(topology, found["pools"]))
+    found["needs"] = [row for row in pooling.needs(cluster) if row["base"] in s.databases]
+    return found | _inside(topology, primary, names)
 
 
 def _query(queries: Mapping[str, str]) -> str:
@@ -144,11 +146,3 @@ def _visited(topology: Topology, primary: str, names: list[str]) -> str:
     seconds = PATIENCE_SECONDS * (len(names) + 1)
     container = topology.container(primary)
     return engine.execute(container, *WHATEVER_ENDS, *argv, stdin=sql.encode(), seconds=seconds)
-
-
-def _pools(cluster: Cluster) -> Iterator[Row]:
-    """Yield those of every pooler that answers: `status` names the others."""
-    for pooler in cluster.pgbouncer:
-        with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
-            for pool in pgbouncer.pools(console):
-                yield {**pool, "name": f"{pooler}/{pool['database']}"}

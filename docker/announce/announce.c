@@ -14,6 +14,8 @@ _PG_init(void)
 	protect_commits();
 	silence_probes();
 	reset_pooled_sessions();
+	drain_pooled_sessions();
+	publish_needs();
 	keep_internal_tls();
 	hide_directory_password();
 }

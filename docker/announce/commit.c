@@ -17,7 +17,10 @@
 
 static emit_log_hook_type next_hook;
 
-/* False when the session must end first. */
+/*
+ * False when the session must end first.
+ * Private, read only: syncRepState is where the WAL sender says that the standby has the commit.
+ */
 static bool
 standby_confirms(void)
 {

@@ -7,25 +7,19 @@
  * connect_query of config/pgbouncer/databases.ini.j2; nothing turns it off again.
  *
  * What PgBouncer keeps track of stays: the settings that it gives back to each client, and the
- * statements that it prepared (statements.c).
+ * statements that it prepared (statements.c). The client is told of the rest (state.c).
  */
 #include "postgres.h"
 
-#include "access/parallel.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "commands/async.h"
 #include "commands/sequence.h"
-#include "common/pg_prng.h"
-#include "libpq/libpq.h"
 #include "libpq/protocol.h"
 #include "miscadmin.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
-#include "utils/fmgroids.h"
-#include "utils/fmgrprotos.h"
 #include "utils/plancache.h"
 #include "utils/portal.h"
 #include "utils/snapmgr.h"
@@ -35,16 +29,7 @@
 
 static bool requested;			/* the setting, which RESET ALL turns off */
 static bool pooled;				/* the fact */
-static bool dirty;				/* something ran that may have left more than settings and locks */
-static bool seeded;				/* random() is predictable */
-
-static struct config_generic *role, *authorization;
-
-static PQcommMethods methods;
-static const PQcommMethods *next_methods;
 static ProcessUtility_hook_type next_utility;
-static object_access_hook_type next_access;
-static GucRealAssignHook next_seed;
 
 /* The part of DISCARD ALL that needs a transaction. */
 static void
@@ -55,10 +40,13 @@ discard(void)
 	StartTransactionCommand();
 	/* The client's default may be SERIALIZABLE, which a standby refuses. */
 	XactIsoLevel = XACT_READ_COMMITTED;
+	/* Nor does its transaction_timeout apply. */
+	disable_timeout(TRANSACTION_TIMEOUT, false);
+	drop_state();
+	reset_untracked_settings();
 	PortalHashTableDeleteAll();
 	SetPGVariable("session_authorization", NIL, false);
 	SetPGVariable("role", NIL, false);
-	drop_sql_statements();
 	Async_UnlistenAll();
 	/* A plan holds constants that were computed with this client's settings. */
 	ResetPlanCache();
@@ -82,11 +70,12 @@ reset_session(void)
 	ExitOnAnyError = true;
 	HOLD_CANCEL_INTERRUPTS();
 
+	if (may_have_state())
+		discard();
 	/* These cost next to nothing when there is nothing to undo. */
 	reset_untracked_settings();
 	LockReleaseAll(USER_LOCKMETHOD, true);
 	ResetSequenceCaches();
-	reset_statements();
 
 	/* PostgreSQL has already started this timer, with the client's value. */
 	if (idle_timeout != IdleSessionTimeout)
@@ -95,42 +84,21 @@ reset_session(void)
 		if (idle_timeout > 0 && IdleSessionTimeout > 0)
 			enable_timeout_after(IDLE_SESSION_TIMEOUT, IdleSessionTimeout);
 	}
-	if (dirty || role->source == PGC_S_SESSION || authorization->source == PGC_S_SESSION)
-		discard();
-	/* Not each time: a seed has 53 bits, so sequences of random() would come back. */
-	if (seeded)
-		DirectFunctionCall1(setseed, Float8GetDatum(2 * pg_prng_double(&pg_global_prng_state) - 1));
-	dirty = seeded = false;
+	report_descriptions();
 	ReportChangedGUCOptions();
 
 	RESUME_CANCEL_INTERRUPTS();
 	ExitOnAnyError = exit_on_error;
 }
 
-static int
-put_message(char type, const char *body, size_t length)
-{
-	StringInfo	report;
-
-	if (type == PqMsg_ParameterStatus && (report = case_sensitive_report(body, length)))
-		return next_methods->putmessage(type, report->data, report->len);
-	if (type == PqMsg_ReadyForQuery && body[0] == 'I')
-		reset_session();
-	note_message(type, body);
-	return next_methods->putmessage(type, body, length);
-}
-
-/* The few utility statements that are frequent and known to leave nothing. */
 static bool
-is_harmless(const Node *statement)
+before_output(const Message *message)
 {
-	if (IsA(statement, VariableSetStmt))
-	{
-		const char *name = ((const VariableSetStmt *) statement)->name;
-
-		return name && strcmp(name, "application_name") == 0;
-	}
-	return IsA(statement, TransactionStmt) || IsA(statement, VariableShowStmt);
+	if (message->type == PqMsg_ParameterStatus)
+		return !report_search_path(message);
+	if (message->type == PqMsg_ReadyForQuery && message->body[0] == 'I')
+		reset_session();
+	return before_reply(message);
 }
 
 static void
@@ -138,65 +106,27 @@ run_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityC
 			ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
 			QueryCompletion *completion)
 {
-	if (pooled && !is_harmless(plan->utilityStmt))
+	if (pooled)
 	{
-		dirty = true;
-		if (!admit_utility(plan->utilityStmt, context))
+		if (load_descriptions(plan->utilityStmt))
 			return;
+		note_utility(plan->utilityStmt);
 	}
 	(next_utility ? next_utility : standard_ProcessUtility)
 		(plan, text, read_only, context, parameters, environment, receiver, completion);
 }
 
 static void
-note_access(ObjectAccessType access, Oid class, Oid object, int part, void *argument)
-{
-	if (access == OAT_POST_CREATE || (access == OAT_FUNCTION_EXECUTE && object == F_SET_CONFIG))
-		dirty = true;
-	else if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
-		seeded = true;
-	if (next_access)
-		next_access(access, class, object, part, argument);
-}
-
-static void
-note_seed(double value, void *extra)
-{
-	seeded = true;
-	next_seed(value, extra);
-}
-
-/* By SET alone: as a role's or a database's default, it would reach direct clients. */
-static bool
-check_request(bool *value, void **extra, GucSource source)
-{
-	return !*value || (source == PGC_S_SESSION && MyBackendType == B_BACKEND) ||
-		InitializingParallelWorker;
-}
-
-static void
 start_resetting(bool value, void *extra)
 {
-	struct config_real *seed;
-
 	if (!value || pooled || MyBackendType != B_BACKEND)
 		return;
-	role = find_option("role", false, false, FATAL);
-	authorization = find_option("session_authorization", false, false, FATAL);
-	seed = (struct config_real *) find_option("seed", false, false, FATAL);
+	filter_messages(before_message, before_output);
 	watch_statements();
 	watch_settings();
-
-	next_seed = seed->assign_hook;
-	seed->assign_hook = note_seed;
-	next_access = object_access_hook;
-	object_access_hook = note_access;
-	next_methods = PqCommMethods;
-	methods = *PqCommMethods;
-	methods.putmessage = put_message;
-	PqCommMethods = &methods;
-	/* A login trigger may have left something. */
-	pooled = dirty = true;
+	watch_state();
+	watch_temporary_tables();
+	pooled = true;
 }
 
 static const char *
@@ -212,7 +142,8 @@ reset_pooled_sessions(void)
 							 "Resets the session after each transaction, until it ends.", NULL,
 							 &requested, false, PGC_USERSET,
 							 GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
-							 check_request, start_resetting, show_pooled);
+							 check_pool_request, start_resetting, show_pooled);
+	define_state_policy();
 	next_utility = ProcessUtility_hook;
 	ProcessUtility_hook = run_utility;
 }

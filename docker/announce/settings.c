@@ -7,6 +7,10 @@
 #include "postgres.h"
 
 #include "common/hashfn.h"
+#include "mb/pg_wchar.h"
+#include "utils/builtins.h"
+#include "utils/guc_tables.h"
+#include "utils/varlena.h"
 
 #include "announce.h"
 
@@ -27,6 +31,7 @@ static const char *const built_in[] = {
 	"IntervalStyle", "scram_iterations", "standard_conforming_strings", "TimeZone",
 };
 
+/* Private: only its flags make PostgreSQL report a setting, or spare it at RESET ALL. */
 static struct config_generic *tracked[lengthof(announced) + lengthof(built_in)];
 static GucStringCheckHook next_name_check;
 
@@ -41,6 +46,15 @@ announce_settings(void)
 		tracked[count++] = find_option(built_in[i], false, false, FATAL);
 	for (size_t i = 0; i < count; i++)
 		tracked[i]->flags |= GUC_REPORT;
+}
+
+bool
+is_tracked(const char *name)
+{
+	for (size_t i = 0; i < lengthof(tracked); i++)
+		if (pg_strcasecmp(tracked[i]->name, name) == 0)
+			return true;
+	return false;
 }
 
 /* RESET ALL, but for the tracked ones: PgBouncer would take their defaults for the client's wish. */
@@ -79,46 +93,41 @@ drop_client_port(char **value, void **extra, GucSource source)
 	return true;
 }
 
-static bool
-has_quoted_name(const char *path)
-{
-	for (const char *quote = strchr(path, '"'); quote; quote = strchr(quote + 1, '"'))
-	{
-		if (strncmp(quote, "\"$user\"", 7) == 0)
-			quote += 6;
-		else
-			return strcmp(path, "\"\"") != 0;
-	}
-	return false;
-}
-
 /*
- * PgBouncer compares values without regard to case: a client of the schema "Ab" would stay in the
- * previous one's "AB". Such a search_path is reported with its hash appended, in spaces and tabs,
- * which SET ignores. Takes the body of a ParameterStatus; returns another, or NULL.
+ * Sends the ParameterStatus of search_path in a form that PgBouncer can give back; false for any
+ * other. PgBouncer pastes the value into a SET, whereas set_config() also takes '' or $user. It
+ * compares values without regard to case, so a client of the schema "Ab" would stay in the previous
+ * one's "AB": a path with capitals gets its hash appended, in spaces and tabs, which SET ignores.
  */
-StringInfo
-case_sensitive_report(const char *body, size_t length)
+bool
+report_search_path(const Message *status)
 {
-	const char *path = body + strlen(body) + 1;
-	StringInfo	report;
-	uint32		hash;
+	StringInfo	path;
+	List	   *schemas;
 
-	if (strcmp(body, "search_path") != 0 || !has_quoted_name(path))
-		return NULL;
-	hash = hash_bytes((const unsigned char *) path, strlen(path));
-	report = makeStringInfo();
-	appendBinaryStringInfo(report, body, length - 1);
-	for (int bit = 0; bit < 32; bit++)
-		appendStringInfoChar(report, hash >> bit & 1 ? '\t' : ' ');
-	appendStringInfoChar(report, '\0');
-	return report;
+	if (strcmp(status->body, "search_path") != 0 ||
+		!SplitIdentifierString(pstrdup(GetConfigOption("search_path", false, false)), ',', &schemas))
+		return false;
+	path = makeStringInfo();
+	foreach_ptr(char, schema, schemas)
+		if (*schema)
+			appendStringInfo(path, "%s%s", path->len ? ", " : "", quote_identifier(schema));
+	if (strpbrk(path->data, "ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
+	{
+		uint32		hash = hash_bytes((const unsigned char *) path->data, path->len);
+
+		for (int bit = 0; bit < 32; bit++)
+			appendStringInfoChar(path, hash >> bit & 1 ? '\t' : ' ');
+	}
+	report_parameter("search_path", path->len ? pg_server_to_client(path->data, path->len) : "\"\"");
+	return true;
 }
 
 /* For a pooled session (reset.c). */
 void
 watch_settings(void)
 {
+	/* Private: only its check hook can change the value that a setting is given. */
 	struct config_string *name =
 		(struct config_string *) find_option("application_name", false, false, FATAL);
 

@@ -2,7 +2,7 @@
 
 PgBouncer bounds each pool, never their sum. This sets the one size of all pools, default_pool_size,
 to the largest that keeps the sum within what they share (max-min fairness). A RELOAD puts back the
-size that is safe for all at once.
+size that is safe for all at once. Session entries share theirs likewise, by max_db_connections.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import json
 import socket
 import struct
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,6 +25,9 @@ SESSION_SECONDS, GAP_SECONDS = 60, 0.5
 # server_idle_timeout: as in pgbouncer.ini, and while clients wait for what idle pools hold.
 IDLE_SECONDS, SHORT_SECONDS = 600, 1
 RECONNECT_SECONDS = 5
+# What a session entry may open even when the others hold everything.
+SESSION_FLOOR = 2
+SIDES = ("primary", "replicas")
 HELD = ("sv_active", "sv_idle", "sv_used", "sv_tested", "sv_login")
 
 
@@ -44,13 +48,32 @@ def level(pools: Sequence[Pool], floor: int, ceiling: int, shared: int) -> int:
     return floor
 
 
-def orders(sides: Sequence[Sequence[Pool]], floor: int, ceiling: int, shared: int) -> list[str]:
+def session_level(sides: Sequence[Sequence[Pool]], ceiling: int, shared: int) -> int:
+    """Return how many connections a session entry may have; none is taken back from a client."""
+    held, wanted = Counter[str](), Counter[str]()
+    for one in (one for side in sides for one in side):
+        held[one.database] += one.held
+        wanted[one.database] += one.held + one.waiting
+    entries = [{one.database for one in side} for side in sides]
+
+    def taken(size: int) -> int:
+        return max(sum(max(held[n], min(wanted[n], size)) for n in side) for side in entries)
+
+    # An entry that wakes before the next look takes no more than what is free.
+    asked = max([shared - taken(0), *(wanted[n] for n in wanted if wanted[n] > held[n])])
+    sizes = range(min(ceiling, asked), SESSION_FLOOR, -1)
+    return next((n for n in sizes if taken(n) <= shared), min(SESSION_FLOOR, ceiling))
+
+
+def orders(
+    sides: Sequence[Sequence[Pool]], floor: int, ceiling: int, shared: int, *, short: bool = False
+) -> list[str]:
     """Return what the console is told; the pools of the primary and of the replicas are apart."""
     pools = [one for side in sides for one in side]
     fair = min(level(side, floor, ceiling, shared) for side in sides)
     # No more than anybody asks for: all may wake before the next look.
     size = max(floor, min(fair, max((one.held + one.waiting for one in pools), default=0)))
-    short = fair < ceiling and any(one.waiting and one.held >= fair for one in pools)
+    short |= fair < ceiling and any(one.waiting and one.held >= fair for one in pools)
     # A pool whose clients never let a connection rest only shrinks by closing them all.
     over = {one.database for one in pools if one.waiting and one.held > fair + max(2, fair // 4)}
     return [
@@ -101,10 +124,13 @@ class Console:
         raise ConnectionResetError
 
 
-def _share(section: configparser.SectionProxy, written: float) -> None:
+def _share(file: configparser.RawConfigParser, written: float) -> None:
     """Look and order, until the file changes or the session has lasted."""
+    section, sessions = file["pools"], file["sessions"]
+    room = [int(sessions[key]) for key in ("ceiling", "shared")]
+    session_sides = [set(json.loads(sessions[key])) for key in SIDES]
     sizes = [int(section[key]) for key in ("floor", "ceiling", "shared")]
-    sides = [set(json.loads(section[key])) for key in ("primary", "replicas")]
+    sides = [set(json.loads(section[key])) for key in SIDES]
     reconnected: dict[str, float] = {}
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(f"/run/pgbouncer/.s.PGSQL.{section['port']}")
@@ -114,7 +140,12 @@ def _share(section: configparser.SectionProxy, written: float) -> None:
                 Pool(row["database"], sum(int(row[key]) for key in HELD), int(row["cl_waiting"]))
                 for row in console.ask("SHOW POOLS")
             ]
-            for order in orders([[p for p in pools if p.database in s] for s in sides], *sizes):
+            by_side = [[p for p in pools if p.database in s] for s in session_sides]
+            most = session_level(by_side, *room)
+            console.ask(f"SET max_db_connections = {most}")
+            short = any(p.waiting and room[0] > p.held >= most for side in by_side for p in side)
+            by_side = [[p for p in pools if p.database in s] for s in sides]
+            for order in orders(by_side, *sizes, short=short):
                 if order.startswith("RECONNECT"):
                     if now < reconnected.get(order, 0) + RECONNECT_SECONDS:
                         continue
@@ -129,8 +160,8 @@ def main() -> None:
         with suppress(OSError):  # PgBouncer starts, or files are being delivered
             written, file = CONFIGURATION.stat().st_ctime, configparser.RawConfigParser()
             file.read_string(CONFIGURATION.read_text(encoding="utf-8"))
-            if file["pools"]["floor"] != file["pools"]["ceiling"]:
-                _share(file["pools"], written)
+            if len(json.loads(file["sessions"]["primary"])) > 1:
+                _share(file, written)
         time.sleep(GAP_SECONDS)
 
 

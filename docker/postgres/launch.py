@@ -70,6 +70,7 @@ def main(arguments: list[str]) -> None:
             subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
+            os.environ["LD_PRELOAD"] = str(libraries / "read_hook.so")  # docker/preload
     os.execv(PROGRAM, [sys.argv[0], *arguments])  # noqa: S606  # the same process: Patroni knows its number
 
 

@@ -22,3 +22,17 @@ citadelle_logical_slot:
     - slot_name: {usage: LABEL, description: Name of the slot}
     - database: {usage: LABEL, description: Name of its database}
     - inactive_seconds: {usage: GAUGE, description: Time since a consumer last read it}
+# docker/announce/needs.c, which bounds the names of applications that a role can bring.
+citadelle_session_need:
+  query: |
+    SELECT d.datname, r.rolname AS usename, n.application, n.kind, n.count AS events
+    FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)
+      AS n (datid oid, usesysid oid, application text, kind text, count float8)
+    JOIN pg_catalog.pg_database AS d ON d.oid = n.datid
+    JOIN pg_catalog.pg_roles AS r ON r.oid = n.usesysid
+  metrics:
+    - datname: {usage: LABEL, description: Name of the database}
+    - usename: {usage: LABEL, description: Name of the role}
+    - application: {usage: LABEL, description: Its application_name}
+    - kind: {usage: LABEL, description: Kind of session state}
+    - events: {usage: GAUGE, description: Times that transaction pooling refused or dropped it}

@@ -22,6 +22,8 @@ class Difference:
     reason: str
     told: str
     got: dict[str, str]
+    # Where session state is refused, that error comes instead.
+    refused: bool = False
 
 
 def known() -> list[Difference]:
@@ -29,7 +31,7 @@ def known() -> list[Difference]:
     return [Difference(**row) for row in yaml.safe_load(FILE.read_text(encoding="utf-8"))]
 
 
-def expected(entrance: str, driver: str) -> dict[str, str]:
+def expected(entrance: str, driver: str, *, refuses: bool) -> dict[str, str]:
     """Return what comes out of a driver's work at an entrance, where plain PostgreSQL says else."""
     rows = (row for row in known() if row.entrance == entrance and driver in row.got)
-    return {row.work: row.got[driver] for row in rows}
+    return {row.work: "0A000" if refuses and row.refused else row.got[driver] for row in rows}

@@ -38,6 +38,7 @@ PSYCOPG = Driver("psycopg", "postgresql://", (sys.executable, str(PROGRAMS / "wi
 PACKAGED = (
     Driver("asyncpg", "postgresql://", ("python3", "with_asyncpg.py")),
     Driver("pgx", "postgresql://", ("/drivers/pgx",)),
+    Driver("lib-pq", "postgresql://", ("/drivers/pq",)),
     Driver("sqlalchemy", "postgresql+psycopg://", ("python3", "with_sqlalchemy.py")),
     Driver("django", "python", ("python3", "with_django.py")),
     Driver("jdbc", "jdbc:", ("java", "-cp", "/usr/share/java/postgresql.jar:/drivers", "Jdbc")),

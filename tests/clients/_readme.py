@@ -30,12 +30,14 @@ class Place:
 
     host: str
     ports: tuple[int, int]
+    suffix: str = ""
 
 
 def entrance(topology: Topology, service: str) -> Place:
     """Return the published ports of a service."""
+    service, mark, entry = service.partition("_")
     first, second = (point for point in topology.endpoints if point.service == service)
-    return Place(first.host, (first.port, second.port))
+    return Place(first.host, (first.port, second.port), mark + entry)
 
 
 def plain(server: _plain.Plain) -> Place:
@@ -54,4 +56,4 @@ def aimed(text: str, cluster: Cluster, place: Place, ca: str) -> str:
     }
     words = re.compile("|".join(map(re.escape, values)))
     text = words.sub(lambda found: values[found[0]], text)
-    return re.sub(r'(?<=[/="])app(?=[?;"])', s.app_database, text)
+    return re.sub(r'(?<=[/="])app_session(?=[?;"])', s.app_database + place.suffix, text)

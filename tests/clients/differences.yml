@@ -10,13 +10,15 @@
 - entrance: "6432"
   work: kept
   reason: the next transaction may have another connection, and nothing is left on this one
-  told: ne durent alors que le temps d'une transaction
+  told: ne dure que le temps d'une transaction
+  refused: true
   got: {psycopg: "42P01"}
 
 - entrance: "6432"
   work: notified
   reason: the same
-  told: ne durent alors que le temps d'une transaction
+  told: ne dure que le temps d'une transaction
+  refused: true
   got: {psycopg: nothing, asyncpg: nothing, pgx: nothing, node-pg: nothing, pdo: nothing}
 
 - entrance: "6432"
@@ -24,3 +26,9 @@
   reason: pgx 4 closes the oldest of more than 512 statements by SQL, which the pooler does not follow
   told: pgx 4 (Go) au-delà de 512 requêtes différentes
   got: {pgx: "26000"}
+
+- entrance: "6432"
+  work: parameter
+  reason: lib/pq parses the unnamed statement in one transaction, and binds it in the next
+  told: lib/pq (Go) échoue à toute requête à paramètres hors d'une transaction
+  got: {lib-pq: "26000"}

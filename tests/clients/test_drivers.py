@@ -13,14 +13,17 @@ from functools import cache
 import pytest
 
 from citadelle.deploy import image_build
+from citadelle.model import pools
 from citadelle.model.cluster import Cluster
 from tests.clients import _differences, _readme
 from tests.clients._drivers import PACKAGED, PROGRAMS, PSYCOPG, Driver, work
 from tests.clients._plain import Plain
 
-ENTRANCES = {"5000": "rw", "6432": "pooled"}
+ENTRANCES = {"5000": "rw", "6432": "pooled", "session": "pooled_session"}
 PLAIN = "plain"
 Outcomes = Callable[[Driver], dict[str, dict[str, str]]]
+
+pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
 
 @pytest.fixture(scope="module")
@@ -46,12 +49,16 @@ def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
     ids=lambda driver: driver.name,
 )
 def test_work_is_as_with_plain_postgresql(
-    outcomes: Outcomes, driver: Driver, entrance: str
+    cluster: Cluster, outcomes: Outcomes, driver: Driver, entrance: str
 ) -> None:
     """But for what the documentation tells."""
     found = outcomes(driver)
     plain, here = found[PLAIN], found[entrance]
+    if entrance == "session":
+        plain = {name: got for name, got in plain.items() if name != "crowd"}
     differences = {name: here.get(name, "") for name in plain if here.get(name) != plain[name]}
 
     assert plain
-    assert differences == _differences.expected(entrance, driver.name)
+    assert plain.get("migrated", "5").strip("[]") in ("5", "5.0")
+    refuses = pools.entries(cluster.topology)[0].refuses_state
+    assert differences == _differences.expected(entrance, driver.name, refuses=refuses)

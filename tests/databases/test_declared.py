@@ -189,6 +189,6 @@ def test_added_by_one_command(site):
     for address in addresses:
         with psycopg.connect(address, password=password) as session:
             assert session.execute("SELECT vector_dims('[1,2]'::vector)").fetchone() == (2,)
-    assert len(addresses) == 3
+    assert ["_session?" in address for address in addresses] == [True, False, False]
     assert "Labo 2:" in site.home.databases.read_text(encoding="utf-8")
     assert "marie.dupont" in site.task("db.password", "marie.dupont")

@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
@@ -10,6 +10,8 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import pgbouncer
 from citadelle.clients.prometheus import Prometheus
+from citadelle.model import pools
+from tests.operator import invoke
 from tests.watch import _browser
 
 NAMES = [f"Base-{number:02}" for number in range(49)]
@@ -83,14 +85,38 @@ def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
         until(site, lambda _: all(rounds[name] > before[name] for name in NAMES))
 
 
+def test_sessions_share_what_postgresql_has(site):
+    """Three pools of 30 work; a fourth gets the rest, the others still enter, and it is said."""
+    shared = pools.session_room(site.cluster.topology).shared
+    with ExitStack() as stack:
+        for name in NAMES[:4]:
+            for _ in range(30):
+                client = psycopg.connect(**site.parameters(name, "tous", "pooled_session"))
+                stack.callback(client.close)
+                client.pgconn.send_query(b"SELECT 1")
+            expected = 30 if name in NAMES[:3] else shared - 90
+            until(site, lambda now, n=name, count=expected: now[f"{n}_session"] >= count)
+        for service in ("pooled", "pooled_session", "rw"):
+            assert site.run(NAMES[4], "tous", "SELECT 1", service) == [(1,)]
+        for task in ("doctor", "tune"):
+            said = " ".join(invoke(site.home, task).stdout.split())
+            assert "120 clients en mode session" in said
+            assert "PG_MAX_CONNECTIONS=400" in said
+        assert held(site)[f"{NAMES[3]}_session"] < 20
+
+
 @pytest.mark.skipif(not _browser.installed(), reason="apt install chromium")
 def test_live_page_has_a_row_for_each(site, tmp_path):
-    """In a real browser, without an error."""
+    """In a real browser, without an error; and one for an application that needs a session."""
+    place = site.parameters(NAMES[0], "tous", "pooled") | {"application_name": "<b>agenda"}
+    with psycopg.connect(**place) as client, pytest.raises(psycopg.NotSupportedError):
+        client.execute("LISTEN rendez_vous")
+    shown = (*NAMES, "tous", "&lt;b&gt;agenda", "LISTEN")
 
     def absent():
         content, console = browser.open(tmp_path)
         assert console == ""
-        return ", ".join(name for name in NAMES if f"<bdi>{name}</bdi>" not in content) or None
+        return ", ".join(name for name in shown if f"<bdi>{name}</bdi>" not in content) or None
 
     with _browser.browser(Prometheus(site.cluster)) as browser:
         wait_until(absent, "Bases de la page", SECONDS)

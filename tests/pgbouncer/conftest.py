@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import psycopg
@@ -34,6 +35,16 @@ def enter(cluster: Cluster, pooler: str) -> Connect:
         return psycopg.connect(**(common | here | changes), autocommit=True)
 
     return opened
+
+
+@pytest.fixture
+def schema(enter: Connect) -> Iterator[str]:
+    """A schema of the test's own."""
+    name = f"throwaway_{uuid.uuid4().hex}"
+    with enter() as client:
+        client.execute(f"CREATE SCHEMA {name}".encode())
+        yield name
+        client.execute(f"DROP SCHEMA {name} CASCADE".encode())
 
 
 @pytest.fixture

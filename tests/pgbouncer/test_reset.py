@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import time
-import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -16,13 +15,15 @@ import pytest
 from psycopg.pq import ConnStatus, ExecStatus
 
 from tests.pgbouncer.conftest import Connect
-from tests.pgbouncer.test_sessions import PID, TRACES, one
+from tests.pgbouncer.test_sessions import PID, TRACES, one, refusable
 
 Client = psycopg.Connection[Any]
 Pair = tuple[Client, Client]
 LOCK = "SELECT pg_try_advisory_lock(16)"
 # A standby refuses them.
 WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
+
+pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
 
 @contextlib.contextmanager
@@ -42,16 +43,6 @@ def pair(enter: Connect) -> Iterator[Pair]:
         yield clients
 
 
-@pytest.fixture
-def schema(enter: Connect) -> Iterator[str]:
-    """A schema of the test's own."""
-    name = f"throwaway_{uuid.uuid4().hex}"
-    with enter() as client:
-        client.execute(f"CREATE SCHEMA {name}".encode())
-        yield name
-        client.execute(f"DROP SCHEMA {name} CASCADE".encode())
-
-
 def _pipelined(client: Client, act: str) -> None:
     """By libpq: psycopg ends with a Flush, for which the pooler may lend a connection again."""
     raw = client.pgconn
@@ -61,7 +52,7 @@ def _pipelined(client: Client, act: str) -> None:
     raw.pipeline_sync()
     while (said := raw.get_result()) is None or said.status != ExecStatus.PIPELINE_SYNC:
         assert raw.status == ConnStatus.OK
-        assert said is None or not said.error_message
+        assert said is None or not said.error_message or b"_session" in said.error_message
     raw.exit_pipeline_mode()
 
 
@@ -97,7 +88,8 @@ def test_nothing_is_inherited(pair: Pair, way: str) -> None:
     first.prepare_threshold = 5
     inherited = []
     for act, question in TRACES.items():
-        WAYS[way](first, act)
+        with refusable(first):
+            WAYS[way](first, act)
         inherited += [act] if one(other, question) else []
 
     assert inherited == []
@@ -107,25 +99,26 @@ def test_nothing_is_inherited_on_a_standby(enter: Connect) -> None:
     """Where the reset may write nothing."""
     with sharing(enter, "pooled_ro") as (first, other):
         for act in (act for act in TRACES if act not in WRITES):
-            first.execute(act.encode())
+            with refusable(first):
+                first.execute(act.encode())
             assert not one(other, TRACES[act]), act
         first.execute("SET default_transaction_isolation = serializable")
 
 
-def test_state_lasts_until_the_answer(pair: Pair) -> None:
-    """The questions above do see what they look for."""
+def test_state_lasts_within_its_transaction(pair: Pair) -> None:
+    """But for LISTEN, which takes effect at the commit."""
     first, _ = pair
-    for act, question in TRACES.items():
-        # LISTEN takes effect at the commit; the reset comes after the whole message.
-        said = first.pgconn.exec_(f"BEGIN; {act}; COMMIT; {question}".encode())
-        assert said.get_value(0, 0) == b"t", act
+    for act in TRACES.keys() - {"LISTEN mine"}:
+        with first.transaction(force_rollback=True):
+            first.execute(act.encode())
+            assert one(first, TRACES[act]), act
 
 
 def test_discard_all_does_not_end_the_resets(pair: Pair) -> None:
     """Applications' own pools send it."""
     first, other = pair
     first.execute("DISCARD ALL")
-    first.execute(LOCK)
+    _rolled_back(first, LOCK)
 
     assert not one(other, TRACES[LOCK])
 
@@ -146,7 +139,7 @@ def test_seed_is_not_inherited(pair: Pair, act: str) -> None:
     first, other = pair
     drawn = set()
     for _ in range(2):
-        first.execute(act.encode())
+        _rolled_back(first, act)
         drawn.add(one(other, "SELECT random()"))
 
     assert len(drawn) == 2
@@ -186,17 +179,16 @@ def test_shared_statement_follows_its_table(pair: Pair, schema: str) -> None:
     assert _prepared(other, query) == (1, "new")
 
 
-def test_outdated_parameter_type_fails_once(enter: Connect, schema: str) -> None:
-    """The connection that has the statement ends; it would refuse every client for an hour."""
+def test_new_client_gets_the_new_parameter_type(pair: Pair, schema: str) -> None:
+    """On the connection that has the statement with the former one."""
+    first, other = pair
+    first.prepare_threshold = other.prepare_threshold = 5
     query = f"SELECT count(*) FROM {schema}.t WHERE a = %s".encode()  # noqa: S608  # a name of ours
-    with contextlib.closing(enter()) as client:
-        client.execute(f"CREATE TABLE {schema}.t (a int)".encode())
-        client.execute(query, ["1"], prepare=True)
-        client.pgconn.exec_(f"ALTER TABLE {schema}.t ALTER a TYPE text".encode())
-        with pytest.raises(psycopg.Error):
-            client.execute(query, ["1"], prepare=True)
-    with enter() as client:
-        assert client.execute(query, ["1"], prepare=True).fetchone() == (0,)
+    first.execute(f"CREATE TABLE {schema}.t (a int)".encode())
+    first.execute(query, ["1"], prepare=True)
+    first.pgconn.exec_(f"ALTER TABLE {schema}.t ALTER a TYPE text".encode())
+
+    assert other.execute(query, ["one"], prepare=True).fetchone() == (0,)
 
 
 def test_shared_statement_takes_each_client_s_settings(pair: Pair) -> None:
@@ -225,6 +217,20 @@ def test_shared_statement_outlives_a_deallocation(pair: Pair, act: str) -> None:
     first.execute(act.encode())
 
     assert _prepared(other, "SELECT 1") == (1,)
+
+
+@pytest.mark.parametrize(
+    "path", ["", "$user,public", "a-b, PUBLIC", '"", public', "default", "nobody, " * 60 + "public"]
+)
+def test_any_search_path_comes_back(pair: Pair, path: str) -> None:
+    """PgBouncer pastes it into a SET, which takes less than set_config does."""
+    first, other = pair
+    first.execute("SELECT set_config('search_path', %s, false)", [path])
+    other.execute("SELECT 1")
+
+    assert one(first, "SELECT 'public' = ANY (current_schemas(false))") == (
+        "public" in path.lower()
+    )
 
 
 def test_search_path_differs_by_its_case(pair: Pair) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 import psycopg
 import pytest
 
+from citadelle.model import pools
 from citadelle.model.topology import Topology
 from tests.pgbouncer.conftest import Connect
 
@@ -45,12 +46,25 @@ WAIT_SECONDS = 1.0
 
 every_trace = pytest.mark.parametrize("act", TRACES)
 
+pytestmark = pytest.mark.usefixtures("needs_forgotten")
+
 
 def one(connection: psycopg.Connection[Any], query: str) -> Any:  # noqa: ANN401  # any column
     """Return a query's only value."""
     row = connection.execute(query.encode()).fetchone()
     assert row is not None
     return row[0]
+
+
+@contextlib.contextmanager
+def refusable(client: psycopg.Connection[Any]) -> Iterator[None]:
+    """Let a transaction pool refuse session state; nothing of it may stay then either."""
+    try:
+        yield
+    except psycopg.errors.FeatureNotSupported as error:
+        if "_session" not in str(error):
+            raise
+        client.pgconn.exec_(b"ROLLBACK")
 
 
 @contextlib.contextmanager
@@ -74,7 +88,7 @@ def test_next_client_inherits_nothing(
     enter: Connect, topology: Topology, service: str, act: str
 ) -> None:
     """Whoever gets the same connection to PostgreSQL."""
-    with enter(service) as client:
+    with enter(service) as client, refusable(client):
         client.execute("BEGIN")
         pid = one(client, PID)
         client.execute(f"{act}; COMMIT".encode())
@@ -140,7 +154,7 @@ def _deallocate(client: psycopg.Connection[Any]) -> bytes | None:
 def test_sessions_have_their_own_places(enter: Connect, topology: Topology) -> None:
     """One more waits for a place, and gets it; who shares connections does not wait."""
     with contextlib.ExitStack() as stack:
-        places = range(topology.settings.pgbouncer_sessions)
+        places = range(pools.session_room(topology).ceiling)
         holders = [stack.enter_context(enter("pooled_session")) for _ in places]
         assert len({one(holder, PID) for holder in holders}) == len(holders)
         late = stack.enter_context(contextlib.closing(enter("pooled_session"))).pgconn

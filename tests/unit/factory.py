@@ -61,6 +61,7 @@ VALUES = {
     "PGBOUNCER_SESSIONS": "5",
     "PGBOUNCER_MAX_CLIENTS": "1000",
     "PGBOUNCER_CLIENT_ADDRESS": "oui",
+    "PGBOUNCER_SESSION_STATE": "refus",
     "POOLING": "souple",
     "CANCEL_REQUESTS": "souple",
     "CLIENT_TLS_MIN": "1.3",

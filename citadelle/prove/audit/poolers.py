@@ -42,7 +42,7 @@ LOOKUP = {
 FORGETS = {"server_reset_query": "DISCARD ALL"}
 # That is for session pools. The others ask PostgreSQL, and PgBouncer ignores a refusal.
 DATABASES = "/etc/citadelle/databases.ini"
-ASKS_RESET = "connect_query='SET citadelle.transaction_pool = on'"
+ASKS_RESET = "SET citadelle.transaction_pool = on"
 # No row where the library is too old: pg_settings hides the settings that nothing defines.
 RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
 # The audit itself may keep a small machine too busy for one.

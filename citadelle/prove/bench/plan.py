@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from citadelle.model import pools
 from citadelle.model.topology import Topology
 
 # The row count (scale × 100,000) fits in shared buffers.
@@ -18,6 +19,7 @@ MANY, FEW = 2000, 100
 JOBS = 2
 # The pooler's path, and the one that it goes on by: their ratio is what the pooler itself costs.
 POOLED, BALANCED = "PgBouncer", "5000"
+SESSION = "PgBouncer (session)"
 
 
 @dataclass(frozen=True)
@@ -62,10 +64,10 @@ class BenchPlan:
 
 
 def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int]) -> BenchPlan:
-    """Return the four paths; ``plain`` is the bare HAProxy's address, ``load`` the options."""
+    """Return the five paths; ``plain`` is the bare HAProxy's address, ``load`` the options."""
     clients, seconds, rounds = load
     s = topology.settings
-    paths = (
+    paths: tuple[Path, ...] = (
         Path("direct (TLS)", _target(topology, (leader,), s.pg_port), clients),
         # PostgreSQL's own certificate answers: the name is the primary's.
         Path(
@@ -76,6 +78,10 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
         Path(BALANCED, _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
         Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
     )
+    # Beyond its connections, pgbench would wait for ever for its last clients.
+    if clients <= pools.session_room(topology).ceiling:
+        target = _target(topology, topology.pgbouncer[:1], s.pgbouncer_port, "_session")
+        paths += (Path(SESSION, target, clients),)
     workloads = (SHORT, PREPARED, WRITES, COPY, CONNECTIONS)
     return BenchPlan("Débit par chemin", workloads, paths, seconds, rounds)
 
@@ -103,9 +109,9 @@ def many(topology: Topology, leader: str, load: tuple[int, int]) -> BenchPlan:
     return BenchPlan(title, (SHORT, WRITES), paths, seconds, rounds)
 
 
-def _target(topology: Topology, hosts: tuple[str, ...], port: int) -> str:
+def _target(topology: Topology, hosts: tuple[str, ...], port: int, suffix: str = "") -> str:
     """Return libpq's options; clients spread over several hosts, and try the next one."""
     s = topology.settings
     spread = " load_balance_hosts=random" if len(hosts) > 1 else ""
-    account = f"user={s.app_user} dbname={s.app_database}"
+    account = f"user={s.app_user} dbname={s.app_database}{suffix}"
     return f"host={','.join(hosts)} port={port} {account}{spread}"

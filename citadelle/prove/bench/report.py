@@ -14,7 +14,7 @@ from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console
 from citadelle.model.topology import Topology
 from citadelle.prove.bench import result
-from citadelle.prove.bench.plan import BenchPlan
+from citadelle.prove.bench.plan import SESSION, BenchPlan
 from citadelle.prove.bench.result import Measure, Row
 
 
@@ -45,10 +45,12 @@ def processor(rows: list[Row]) -> Table:
 def pooler(rows: list[Row]) -> Table:
     """Return PgBouncer's throughput relative to that of 5000."""
     numbers = ("rapport", "étendue")
-    grid = progress.table("PgBouncer rapporté à 5000", "Charge", *numbers, numbers=numbers)
+    grid = progress.table(
+        "PgBouncer rapporté à 5000", "Charge", "Chemin", *numbers, numbers=numbers
+    )
     for row in rows:
         spread = f"{decimal(row.lowest, 2)} à {decimal(row.highest, 2)}"
-        grid.add_row(row.workload, decimal(row.ratio, 2), spread)
+        grid.add_row(row.workload, row.path, decimal(row.ratio, 2), spread)
     return grid
 
 
@@ -77,11 +79,13 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     """Show the medians, and write ``reports/<stem>.html`` and its JSON."""
     units = {w.name: w.unit for w in plan.workloads}
     found, pooled = result.rows(measures, units), result.pooler(measures, units)
+    sessions = result.pooler(measures, units, SESSION)
     show(plan, found)
     if pooled:
-        console.print(pooler(pooled))
+        console.print(pooler(pooled + sessions))
     content = {"title": plan.title, "seconds": plan.seconds, "rounds": plan.rounds}
     content["pooler"] = [asdict(row) for row in pooled]
-    html = page(plan, found, topology, datetime.now(UTC), pooled)
+    content["pooler_session"] = [asdict(row) for row in sessions]
+    html = page(plan, found, topology, datetime.now(UTC), pooled + sessions)
     pages.write(REPORTS, stem, html, content | result.as_json(found, measures))
     console.print(f"Rapport : reports/{stem}.html")

@@ -56,10 +56,10 @@ def rows(measures: Sequence[Measure], units: dict[str, str]) -> list[Row]:
     return [_row(measures, workload, units[workload], path) for workload, path in keys]
 
 
-def pooler(measures: Sequence[Measure], units: dict[str, str]) -> list[Row]:
+def pooler(measures: Sequence[Measure], units: dict[str, str], entry: str = POOLED) -> list[Row]:
     """Return PgBouncer's rows with 5000 as their reference; none in a run without these paths."""
-    both = [m for path in (BALANCED, POOLED) for m in measures if m.path == path]
-    return [row for row in rows(both, units) if row.path == POOLED]
+    both = [m for path in (BALANCED, entry) for m in measures if m.path == path]
+    return [row for row in rows(both, units) if row.path == entry]
 
 
 def _row(measures: Sequence[Measure], workload: str, unit: str, path: str) -> Row:

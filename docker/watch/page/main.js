@@ -7,6 +7,7 @@ import { $ } from "./dom.js";
 import { drawLinks, showNodes } from "./nodes.js";
 import { showAlerts, showBackups, showCertificates, showEntrances } from "./panels.js";
 import { readNow, readPast } from "./prometheus.js";
+import { showSessionNeeds } from "./sessions.js";
 import { firing, judge } from "./verdict.js";
 import { clock } from "./words.js";
 
@@ -40,6 +41,7 @@ function show(answer) {
   showNodes(cluster);
   showEntrances(cluster);
   showDatabases(answer?.samples ?? new Map());
+  showSessionNeeds(answer?.samples ?? new Map());
   showAlerts(alerts);
   showBackups(cluster, last.now);
   showCertificates(cluster, last.now);

@@ -45,6 +45,7 @@ const NOW = [
   named("database_size", `max by (datname) (${running("pg_database_size_bytes")})`),
   named("database_waiting", `sum by (datname) (${WAITING})`),
   named("database_locks", `sum by (datname) (${running("citadelle_database_lock_waits")})`),
+  named("session_needs", "sum by (datname, usename, application, kind) (citadelle_session_need_events)"),
   // Those of another datacentre serve when there is none here.
   named("servers", 'min by (datacentre, proxy) (haproxy_backend_active_servers{proxy=~"rw|ro"} + haproxy_backend_backup_servers)'),
   named("bytes_rate", 'sum by (proxy) (rate(haproxy_frontend_bytes_out_total{proxy=~"rw|ro"}[20s]))'),

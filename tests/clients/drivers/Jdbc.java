@@ -11,6 +11,8 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Timer;
 import java.util.TimerTask;
+import java.util.TreeSet;
+import java.util.concurrent.Callable;
 import org.postgresql.PGConnection;
 import org.postgresql.copy.CopyManager;
 
@@ -98,6 +100,37 @@ public final class Jdbc {
         }
     }
 
+    /** Often enough for the driver to stop asking for the columns. */
+    private static Object doses(Connection connection, String table) throws SQLException {
+        var seen = new TreeSet<String>();
+        for (int use = 0; use < 8; use++) {
+            try (var statement = connection.prepareStatement("SELECT dose FROM " + table);
+                 ResultSet rows = statement.executeQuery()) {
+                rows.next();
+                seen.add(rows.getObject(1).toString());
+            }
+        }
+        return seen;
+    }
+
+    /** Read after a column changed type; a pool replaces a connection at an error of class 08. */
+    private static Object migrated(Connection connection, String table, Callable<Connection> again)
+            throws Exception {
+        try (Statement statement = connection.createStatement()) {
+            statement.execute("CREATE TABLE " + table + " AS SELECT 5 AS dose");
+            doses(connection, table);
+            statement.execute("ALTER TABLE " + table + " ALTER dose TYPE real");
+            return doses(connection, table);
+        } catch (SQLException error) {
+            if (!error.getSQLState().startsWith("08") && !connection.isClosed()) {
+                throw error;
+            }
+            try (Connection other = again.call()) {
+                return doses(other, table);
+            }
+        }
+    }
+
     public static void main(String[] arguments) throws Exception {
         String[] orders = new String(System.in.readAllBytes(), "UTF-8").split("\n", 2);
         String url = orders[1].trim();
@@ -111,6 +144,8 @@ public final class Jdbc {
         works.put("transaction", connection -> transaction(connection, schema + ".work"));
         works.put("copied", connection -> copied(connection, schema + ".copied"));
         works.put("cancelled", Jdbc::cancelled);
+        works.put("migrated", connection -> migrated(
+            connection, schema + ".doses", () -> DriverManager.getConnection(url, account)));
         works.put("timed", Jdbc::timed);
         works.put("placed", connection -> asked(
             connection, "SELECT current_schema() = '" + schema + "'"));

@@ -86,6 +86,30 @@ func notified(ctx context.Context, conn *pgx.Conn) (any, error) {
 	return said.Payload, nil
 }
 
+// A value is written and read after its column changed type; one error is allowed.
+func migrated(ctx context.Context, conn *pgx.Conn) (any, error) {
+	table := schema + ".doses"
+	var dose any
+	var err error
+	for _, order := range []string{"CREATE TABLE %s AS SELECT 0 AS dose", "ALTER TABLE %s ALTER dose TYPE real"} {
+		if _, err = conn.Exec(ctx, fmt.Sprintf(order, table)); err != nil {
+			return nil, err
+		}
+		err = conn.QueryRow(ctx, "UPDATE "+table+" SET dose = $1 RETURNING dose", 5).Scan(&dose)
+	}
+	if err == nil {
+		return dose, nil
+	}
+	if conn.IsClosed() {
+		if conn, err = pgx.ConnectConfig(ctx, conn.Config()); err != nil {
+			return nil, err
+		}
+		defer conn.Close(ctx)
+	}
+	err = conn.QueryRow(ctx, "UPDATE "+table+" SET dose = $1 RETURNING dose", 5).Scan(&dose)
+	return dose, err
+}
+
 func asked(query string) func(context.Context, *pgx.Conn) (any, error) {
 	return func(ctx context.Context, conn *pgx.Conn) (any, error) { return one(ctx, conn, query) }
 }
@@ -118,6 +142,7 @@ func main() {
 		{"copied", nil, copied},
 		{"bounded", map[string]string{"statement_timeout": "300"}, asked("SELECT pg_sleep(3)::text")},
 		{"notified", nil, notified},
+		{"migrated", nil, migrated},
 	} {
 		got, err := do(one, strings.TrimSpace(url), password)
 		var refused *pgconn.PgError

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from functools import wraps
+from contextlib import suppress
+from functools import partial, wraps
 from typing import Any
 
 import asyncpg
@@ -93,4 +94,20 @@ async def notified(connection: asyncpg.Connection) -> object:
     return heard.result() if heard.done() else "nothing"
 
 
-do(connected, prepared, transaction, copied, cancelled, bounded, notified)
+def migrated() -> object:
+    """Read through a pool after a column changed type; one error is allowed."""
+
+    async def run() -> object:
+        async with asyncpg.create_pool(TEXT, password=PASSWORD, min_size=1, max_size=1) as pool:
+            await pool.execute(f"CREATE TABLE {SCHEMA}.doses AS SELECT 5 AS dose")
+            read = partial(pool.fetchval, f"TABLE {SCHEMA}.doses")
+            await read()
+            await pool.execute(f"ALTER TABLE {SCHEMA}.doses ALTER dose TYPE real")
+            with suppress(asyncpg.PostgresConnectionError):
+                return await read()
+            return await read()
+
+    return asyncio.run(run())
+
+
+do(connected, prepared, transaction, copied, cancelled, bounded, notified, migrated)

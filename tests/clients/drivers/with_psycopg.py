@@ -123,5 +123,7 @@ def crowd() -> object:
 
 do(
     *(connected, prepared, transaction, copied, cancelled, cancelled_by_tls, bounded, alone, kept),
-    *(notified, crowd),
+    notified,
+    # A session entry makes it wait: tests/pgbouncer/test_sessions.py.
+    *([] if "_session?" in TEXT else [crowd]),
 )

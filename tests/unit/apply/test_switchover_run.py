@@ -124,7 +124,7 @@ def test_outcome(cluster: Cluster) -> None:
     found = run(cluster)
 
     assert (found.plan.target, found.timeline, found.problem) == (NEW, 5, None)
-    assert len(found.pauses) == len(set(found.pauses)) == 4
+    assert len(found.pauses) == len(set(found.pauses)) == 6
 
 
 @pytest.mark.parametrize("stuck", ["patroni", "promotion", "writes"])
@@ -212,4 +212,4 @@ def test_report_shows_pauses(cluster: Cluster, capsys: pytest.CaptureFixture[str
     text = capsys.readouterr().out
 
     assert f"Primaire : {OLD} → {NEW}, timeline 5" in text
-    assert text.count("pgbouncer1") == 2
+    assert text.count("pgbouncer1") == 3

@@ -41,3 +41,16 @@ def test_level_is_the_largest_that_fits():
 
         assert size == 2 or beyond_first[0] < 40
         assert size == 30 or beyond_first[1] >= 40
+
+
+def test_sessions_take_what_is_free_and_no_more():
+    """Over seeded demands; what a client holds is never counted as free."""
+    draw = random.Random(46)  # noqa: S311  # seeded
+    for _ in range(500):
+        found = [pools.Pool(f"b{n}", draw.randrange(40), draw.randrange(30)) for n in range(3)]
+        size = pools.session_level([found, [pools.Pool("r", 95, 0)]], 75, 100)
+        granted = sum(max(one.held, min(one.held + one.waiting, size)) for one in found)
+        wanted = sum(one.held + one.waiting for one in found)
+
+        assert granted <= 100 or size == pools.SESSION_FLOOR
+        assert granted == wanted or granted > 100 - len(found)

@@ -14,7 +14,13 @@ def test_every_entrance_has_its_service(ready: Cluster) -> None:
     found = configparser.ConfigParser()
     found.read(path, encoding="utf-8")
 
-    assert found.sections() == ["citadelle", "citadelle-lecture", "citadelle-pool"]
+    assert found.sections() == [
+        "citadelle",
+        "citadelle-lecture",
+        "citadelle-session",
+        "citadelle-pool",
+    ]
+    assert found["citadelle-session"]["dbname"] == found["citadelle-pool"]["dbname"] + "_session"
     assert path.parent == ready.home.pki / "server"
     for service in map(dict, found.values()):
         if service:

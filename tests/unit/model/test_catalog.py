@@ -113,7 +113,7 @@ def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
 def test_long_names_have_distinct_entries_at_the_poolers():
     """Suffixes included, within 63 bytes."""
     text = f"databases: [{'a' * 62}1, {'a' * 62}2]"
-    names = [one.name for one in pools.entries(factory.topology(databases=text).settings)]
+    names = [one.name for one in pools.entries(factory.topology(databases=text))]
 
     assert len({*names}) == 9
     assert max(len(name.encode()) for name in names) == quoting.NAME_BYTES

@@ -15,6 +15,8 @@ from tests.unit.observe.test_status import seen
 QUIET: Vitals = {
     "databases": [{"name": "app", "closed": False}],
     "lost": [],
+    "needs": [],
+    "shortage": [],
     "unseen": [],
     "identifiers": [{"name": "app", "age": 150_000_000}],
     "feedback": [],

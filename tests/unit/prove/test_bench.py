@@ -173,8 +173,9 @@ def test_usual_paths() -> None:
     """Direct first: it is the reference; behind the bare HAProxy, the primary's certificate."""
     asked = plan.usual(TOPOLOGY, "pg2", "10.0.0.9", (16, 5, 3))
     s = TOPOLOGY.settings
-    direct, bare, tunnel, pooled = (path.target for path in asked.paths)
+    direct, bare, tunnel, pooled, session = (path.target for path in asked.paths)
 
+    assert session == f"{pooled}_session"
     assert direct.startswith(f"host=pg2 port={s.pg_port} ")
     assert bare.startswith(f"host=pg2 port={s.haproxy_rw_port} ")
     assert bare.endswith(" hostaddr=10.0.0.9")
@@ -224,7 +225,7 @@ def test_page_says_what_was_measured() -> None:
     asked = plan.usual(TOPOLOGY, "pg1", "10.0.0.9", (16, 5, 3))
     measures = [
         measured(path.name, 1, rate)
-        for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0), strict=True)
+        for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0, 500.0), strict=True)
     ]
     units = {w.name: w.unit for w in asked.workloads}
     found, pooled = result.rows(measures, units), result.pooler(measures, units)

@@ -1,0 +1,87 @@
+"""Who needs a session entry, and whether the session entries have enough connections."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import pgbouncer, postgres
+from citadelle.model import pools
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
+
+Row = dict[str, Any]
+
+# docker/announce/needs.c; a PostgreSQL of an earlier release has no such setting.
+NEEDS = """
+SELECT coalesce(json_agg(json_build_array(datname, rolname, application, kind, seconds)), '[]')
+FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)
+    AS n (datid oid, usesysid oid, application text, kind text, seconds int)
+JOIN pg_database d ON d.oid = datid JOIN pg_roles r ON r.oid = usesysid;
+"""
+ANSWER_SECONDS = 10
+# As in docker/watch/page/sessions.js.
+KINDS = {
+    "advisory lock": "verrou consultatif",
+    "cursor": "curseur WITH HOLD",
+    "currval": "currval ou lastval",
+    "listen": "LISTEN",
+    "many statements": "trop de requêtes préparées",
+    "migration": "migration de schéma",
+    "prepare": "PREPARE ou DEALLOCATE",
+    "role": "SET ROLE",
+    "setting": "SET",
+    "temporary table": "table temporaire",
+    "unnamed statement": "requête préparée sans nom (lib/pq)",
+}
+
+
+def needs(cluster: Cluster) -> Iterator[Row]:
+    """Yield each database, role and application that met a limit of transaction pooling."""
+
+    def on(node: str) -> list[list[Any]]:
+        with suppress(CitadelleError):  # `status` names a node that does not answer
+            said = postgres.run_sql(cluster.topology, node, NEEDS, seconds=ANSWER_SECONDS)
+            return list(json.loads(said))
+        return []
+
+    found: dict[tuple[str, str, str], list[tuple[str, int]]] = defaultdict(list)
+    with ThreadPoolExecutor() as pool:
+        for rows in pool.map(on, cluster.pg):
+            for database, role, application, kind, seconds in rows:
+                found[database, role, application].append((KINDS.get(kind, kind), seconds))
+    for (database, role, application), seen in sorted(found.items()):
+        who = {"base": database, "role": role, "application": application}
+        yield who | {"kinds": sorted(dict(seen)), "seconds": min(age for _, age in seen)}
+
+
+def pool_rows(cluster: Cluster) -> Iterator[Row]:
+    """Yield the pools of every pooler that answers: `status` names the others."""
+    shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
+    for pooler in cluster.pgbouncer:
+        with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
+            for pool in pgbouncer.pools(console):
+                name = f"{pooler}/{pool['database']}"
+                yield {**pool, "name": name, "shares_sessions": pool["database"] in shared}
+
+
+def shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield one row if a pooler alone would be nearly full with today's session clients."""
+    clients: Counter[str] = Counter()
+    for row in rows:
+        if row["shares_sessions"]:
+            clients[row["database"]] += int(row["cl_active"]) + int(row["cl_waiting"])
+    needed = pools.connections_needed(topology, [*clients.values()])
+    if needed > topology.settings.pg_max_connections:
+        [(name, largest)] = clients.most_common(1)
+        room = pools.session_room(topology)
+        yield {
+            "text": f"{clients.total()} clients en mode session, dont {largest} sur {name} : un "
+            f"PgBouncer en sert {room.shared}, et {room.ceiling} par base",
+            "needed": needed,
+        }

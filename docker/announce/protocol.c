@@ -1,0 +1,207 @@
+/*
+ * Shows a filter the messages of a pooled connection, both ways (PostgreSQL manual, 53.7).
+ *
+ * PostgreSQL is handed one message at a time and reads only when its buffer is empty, so the input
+ * filter runs once all earlier messages are processed. It runs in the middle of a read: it may
+ * inject messages or end the session, but neither raise an ERROR nor read the catalog.
+ */
+#include "postgres.h"
+
+#include <dlfcn.h>
+
+#include "access/parallel.h"
+#include "libpq/libpq.h"
+#include "libpq/pqformat.h"
+#include "libpq/protocol.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+#include "announce.h"
+
+#define HEADER_BYTES 5
+/* What is kept of a message: enough for the formats of a Bind with 65,535 parameters. */
+#define KEPT_BYTES (256 * 1024)
+
+typedef int (*Read) (void *ssl, void *buffer, int size);
+
+static Read next_read;
+static PQcommMethods methods;
+static const PQcommMethods *next_methods;
+static InputFilter input_filter;
+static OutputFilter output_filter;
+
+static StringInfoData received, current, injected;
+static bool accepted;			/* the filter is done with the current message */
+static size_t unkept;			/* its bytes beyond those of current */
+static bool injecting;			/* the replies are to injected messages */
+
+static int
+take(StringInfo from, void *to, size_t most)
+{
+	int			count = Min(most, (size_t) (from->len - from->cursor));
+
+	memcpy(to, from->data + from->cursor, count);
+	from->cursor += count;
+	return count;
+}
+
+/* Returns what SSL_read does, which the caller passes on unless it is positive. */
+static int
+receive(void *ssl, void *to, size_t most)
+{
+	if (received.cursor == received.len)
+	{
+		int			count = next_read(ssl, received.data, received.maxlen);
+
+		if (count <= 0)
+			return count;
+		received.len = count;
+		received.cursor = 0;
+	}
+	return take(&received, to, most);
+}
+
+/* How much of the current message the filter needs, going by what has come. */
+static size_t
+wanted_bytes(void)
+{
+	uint32		length;
+	size_t		kept = 0;
+
+	if (current.len < HEADER_BYTES)
+		return HEADER_BYTES;
+	memcpy(&length, current.data + 1, sizeof(length));
+	length = Max(pg_ntoh32(length), 4) - 4;
+	if (current.data[0] == PqMsg_Parse && current.data[HEADER_BYTES] != '\0')
+		kept = length;
+	else if (current.data[0] != PqMsg_CopyData && current.data[0] != PqMsg_Query)
+		kept = Min(length, KEPT_BYTES);
+	unkept = length - kept;
+	return HEADER_BYTES + kept;
+}
+
+static void
+empty(StringInfo buffer)
+{
+	if (buffer->maxlen > 2 * KEPT_BYTES)
+		buffer->data = repalloc(buffer->data, buffer->maxlen = KEPT_BYTES);
+	resetStringInfo(buffer);
+}
+
+static int
+read_filtered(void *ssl, void *to, int most)
+{
+	int			count;
+
+	/* That of postgres_fdw. */
+	if (ssl != MyProcPort->ssl)
+		return next_read(ssl, to, most);
+	if (injected.cursor < injected.len)
+		return take(&injected, to, most);
+	if (accepted && current.cursor < current.len)
+		return take(&current, to, most);
+	if (accepted && unkept > 0)
+	{
+		count = receive(ssl, to, Min(unkept, (size_t) most));
+		unkept -= Max(count, 0);
+		return count;
+	}
+	if (accepted)
+		empty(&current);
+	empty(&injected);
+	accepted = injecting = false;
+
+	for (size_t missing; (missing = wanted_bytes() - current.len) > 0;)
+	{
+		missing = Min(missing, (size_t) received.maxlen);
+		enlargeStringInfo(&current, missing);
+		if ((count = receive(ssl, current.data + current.len, missing)) <= 0)
+			return count;
+		current.len += count;
+		current.data[current.len] = '\0';
+	}
+	input_filter(&(Message) {current.data[0], current.data + HEADER_BYTES,
+							 current.len - HEADER_BYTES, unkept == 0});
+	accepted = !injecting;
+	return take(accepted ? &current : &injected, to, most);
+}
+
+/* A Close or a Parse, to go first; the filter then sees the current message again. */
+void
+inject_message(char type, const char *body, size_t length)
+{
+	pq_sendbyte(&injected, type);
+	pq_sendint32(&injected, length + 4);
+	pq_sendbytes(&injected, body, length);
+	injecting = true;
+}
+
+/* From the output filter, for a message that was whole. */
+void
+repeat_message(void)
+{
+	current.cursor = 0;
+	accepted = false;
+}
+
+static int
+put_filtered(char type, const char *body, size_t length)
+{
+	if (!output_filter(&(Message) {type, body, length, true}) ||
+		(injecting && (type == PqMsg_CloseComplete || type == PqMsg_ParseComplete)))
+		return 0;
+	return next_methods->putmessage(type, body, length);
+}
+
+/* A ParameterStatus, past the filter; the value is in the client's encoding. */
+void
+report_parameter(const char *name, const char *value)
+{
+	StringInfoData body;
+
+	initStringInfo(&body);
+	appendBinaryStringInfo(&body, name, strlen(name) + 1);
+	appendBinaryStringInfo(&body, value, strlen(value) + 1);
+	next_methods->putmessage(PqMsg_ParameterStatus, body.data, body.len);
+	pfree(body.data);
+}
+
+/* By SET alone: as a role's or a database's default, it would reach direct clients. */
+bool
+check_pool_request(bool *value, void **extra, GucSource source)
+{
+	return !*value || (source == PGC_S_SESSION && MyBackendType == B_BACKEND) ||
+		InitializingParallelWorker;
+}
+
+void
+filter_messages(InputFilter input, OutputFilter output)
+{
+	Read	   *original = dlsym(RTLD_DEFAULT, "citadelle_ssl_read");
+	Read	   *hook = dlsym(RTLD_DEFAULT, "citadelle_ssl_read_hook");
+	MemoryContext former;
+
+	/* FATAL: PgBouncer ignores an error of its connect_query. */
+	if (!original || !*original || !MyProcPort->ssl_in_use)
+		ereport(FATAL, errmsg("a pooled connection needs TLS, read through read_hook.so"));
+	if (*hook || pq_buffer_remaining_data() > 0)
+		ereport(FATAL, errmsg("a connection joins one pool, before it sends anything else"));
+
+	former = MemoryContextSwitchTo(TopMemoryContext);
+	initStringInfo(&current);
+	initStringInfo(&injected);
+	initStringInfo(&received);
+	enlargeStringInfo(&received, SSL3_RT_MAX_PLAIN_LENGTH - 1);
+	MemoryContextSwitchTo(former);
+	input_filter = input;
+	output_filter = output;
+
+	/* Private: be_tls_read calls SSL_read. No hook runs before a Bind or a Describe. */
+	next_read = *original;
+	*hook = read_filtered;
+	/* Private: meant for parallel workers. No hook runs before ReadyForQuery. */
+	next_methods = PqCommMethods;
+	methods = *PqCommMethods;
+	methods.putmessage = put_filtered;
+	PqCommMethods = &methods;
+}

@@ -1,0 +1,114 @@
+"""Session state in a transaction pool is refused, or dropped with a warning (announce/state.c)."""
+
+import contextlib
+import dataclasses
+import uuid
+from datetime import UTC, datetime
+
+import pytest
+
+from citadelle.clients import connect
+from citadelle.model import pools
+from citadelle.observe import pooling
+from tests.laboratory import PGBOUNCER
+from tests.probes import logs
+from tests.probes.wire_client import Client
+
+LOCK, UNLOCK = "SELECT pg_try_advisory_lock(46)", "SELECT pg_advisory_unlock(46)"
+ROLE = "SELECT set_config('role', session_user, false)"
+REFUSED = (
+    *("CREATE TEMP TABLE t ()", "SELECT 1 INTO TEMP u", "CREATE VIEW pg_temp.v AS SELECT 1"),
+    *(LOCK, "SELECT pg_advisory_lock_shared(4, 6)", "LISTEN a", ROLE, "SET app.unit = 'a'"),
+    *("SET row_security = off", "SET extra_float_digits = 0", "SELECT setseed(0)"),
+    *("SET synchronous_commit = remote_apply", "PREPARE p AS SELECT 1"),
+    "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
+    "DO $$ BEGIN PERFORM set_config('app.unit', 'a', false); END $$",
+    "BEGIN; CREATE TEMP TABLE t (); TABLE t; COMMIT",
+    f"BEGIN; {LOCK}; SELECT pg_advisory_xact_lock(46); COMMIT",
+    f"BEGIN; SET app.unit = 'a'; {ROLE}; COMMIT",
+    "BEGIN; SET app.unit = 'a'; SET LOCAL app.unit = ''; COMMIT",
+)
+WARNED = (
+    *("SET work_mem = '7MB'", "SET enable_seqscan = off", "SET synchronous_commit = off"),
+    *("BEGIN; SET app.unit = 'a'; TABLE t; COMMIT", f"BEGIN; {ROLE}; TABLE t; COMMIT"),
+    "BEGIN; CREATE TEMP TABLE u (); TABLE u; COMMIT",
+    "BEGIN; PREPARE p AS SELECT 1; EXECUTE p; COMMIT",
+    f"BEGIN; {LOCK}; ROLLBACK",
+    "BEGIN; SET app.unit = 'a'; INSERT INTO t VALUES (1); COMMIT; SELECT 1",
+)
+SILENT = (
+    *("SET extra_float_digits = 3", "SET TimeZone = 'Asia/Tokyo'", "SET row_security = on"),
+    *("RESET ROLE", "SET app.unit = ''", "SELECT set_config('app.unit', 'a', true)"),
+    *("SELECT pg_advisory_xact_lock(46)", f"BEGIN; {LOCK}; {UNLOCK}; COMMIT"),
+    "BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL app.unit = 'a'; COMMIT",
+    "BEGIN; CREATE TEMP TABLE t (id serial PRIMARY KEY) ON COMMIT DROP; COMMIT",
+    "BEGIN; SET app.unit = 'a'; CREATE TEMP TABLE t (); ROLLBACK",
+    "DO $$ BEGIN CREATE TEMP TABLE u (); COMMIT; DROP TABLE u; END $$",
+    "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL",
+    *("VACUUM t", "CREATE INDEX CONCURRENTLY ON t (a)", "DISCARD ALL"),
+)
+
+pytestmark = pytest.mark.usefixtures("needs_forgotten")
+
+
+@pytest.fixture
+def pooler():
+    """One is enough."""
+    return PGBOUNCER[0]
+
+
+def _outcome(answer, entry):
+    if not any(f'"{entry}"' in said for said in answer.said):
+        return answer.error or "silent"
+    return "refused" if answer.error == "0A000" else answer.error or "warned"
+
+
+@pytest.mark.parametrize("refuses", [True, False])
+def test_each_kind_of_state(cluster, schema, refuses):
+    """Under both choices, whichever the cluster has: this client sends the connect_query."""
+    if cluster.settings.pooling == "strict":
+        pytest.skip("POOLING=strict : l'application n'entre pas en direct")
+    entry = dataclasses.replace(pools.entries(cluster.topology)[0], refuses_state=refuses)
+    expected = dict.fromkeys(REFUSED, "refused" if refuses else "warned")
+    expected |= dict.fromkeys(WARNED, "warned") | dict.fromkeys(SILENT, "silent")
+    found = {}
+    with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
+        assert not client.query(f"CREATE TABLE {schema}.t (a int); {entry.connect_query}").error
+        for order in ("SET citadelle.refuse_session_state = 0", "RESET citadelle.session_entry"):
+            assert client.query(order).error
+        for act in expected:
+            client.query(f"SET search_path = {schema}; SET application_name = 'citadelle-tests'")
+            found[act] = _outcome(client.query(act), f"{entry.name}_session")
+
+    assert found == expected
+
+
+def test_pooler_applies_the_choice(cluster):
+    """On the primary's entry and on the replicas'."""
+    entry = pools.entries(cluster.topology)[0]
+    for service in ("pooled", "pooled_ro"):
+        with contextlib.closing(Client(connect.parameters(cluster, service))) as client:
+            found = _outcome(client.query(LOCK), f"{entry.name}_session")
+        assert found == ("refused" if entry.refuses_state else "warned")
+
+
+def test_application_is_named_and_the_log_spared(cluster, enter, leader):
+    """The client is warned each time; lib/pq parses and binds in two transactions."""
+    start, end, warnings = datetime.now(UTC), uuid.uuid4().hex, []
+    with enter(application_name="citadelle-tests") as client:
+        client.add_notice_handler(warnings.append)
+        for _ in range(20):
+            client.pgconn.exec_(b"SET geqo_effort = 6")
+        client.pgconn.prepare(b"", b"SELECT 1")
+        assert b"_session" in client.pgconn.exec_prepared(b"", []).error_message
+        client.execute(f"DO $$ BEGIN RAISE LOG '{end}'; END $$")
+    logs.wait(cluster.topology, [leader], start, end)
+    s = cluster.settings
+    [row] = (row for row in pooling.needs(cluster) if row["application"] == "citadelle-tests")
+
+    assert len(warnings) == 20
+    assert (
+        sum("geqo_effort ends" in line for line in logs.since(cluster.topology, leader, start)) < 2
+    )
+    assert (row["base"], row["role"]) == (s.app_database, s.app_user)
+    assert pooling.KINDS["unnamed statement"] in row["kinds"]

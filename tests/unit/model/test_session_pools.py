@@ -1,0 +1,49 @@
+"""The session entries' connections, and the choice about session state."""
+
+import json
+import re
+
+import pytest
+
+from citadelle.base.workspace import ROOT
+from citadelle.model import env_file, pools
+from citadelle.observe import pooling
+from tests.unit import factory
+
+
+@pytest.mark.parametrize("clients", [[200], [30] * 7, [10] * 50])
+def test_advised_connections_suffice(clients):
+    """With them, the same clients get no more advice."""
+    needed = pools.connections_needed(factory.topology(), clients)
+    after = factory.topology(PG_MAX_CONNECTIONS=str(needed), PG_MEMORY_MB="65536")
+    room = pools.session_room(after)
+
+    assert room.shared > sum(clients)
+    assert room.ceiling > max(clients)
+    assert pools.connections_needed(after, clients) == needed
+
+
+def test_only_a_new_cluster_refuses():
+    """The .env of an earlier release has no such line."""
+    name, values = "PGBOUNCER_SESSION_STATE", env_file.defaults()
+
+    assert values.pop(name) == "refus"
+    assert env_file.with_defaults(values)[name] == "avertissement"
+
+
+@pytest.mark.parametrize(("default", "own"), [("refus", "warn"), ("avertissement", "Refuse")])
+def test_database_chooses_for_itself(default, own):
+    """In either language."""
+    text = f"databases:\n  a: {{session_state: {own}}}\n  b: {{}}\n"
+    topology = factory.topology(databases=text, PGBOUNCER_SESSION_STATE=default)
+    refuses = {one.name: one.refuses_state for one in pools.entries(topology)}
+
+    assert refuses["a"] == refuses["a_ro"] != refuses["b"] == (default == "refus")
+
+
+def test_page_and_doctor_have_the_same_words():
+    """For each kind of state."""
+    script = (ROOT / "docker/watch/page/sessions.js").read_text()
+    [kinds] = re.findall(r"KINDS = ({.*?),\n}", script, re.DOTALL)
+
+    assert json.loads(kinds + "}") == pooling.KINDS

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
@@ -36,7 +37,8 @@ def installed(arena: Cluster) -> Iterator[dict[str, Future[Application]]]:
 
         def install(kind: type[Application]) -> Application:
             application = kind(server)
-            application.install(logins[kind])
+            # In the mode that databases.yml gives it.
+            application.install(replace(logins[kind], database=kind.name))
             return application
 
         with ThreadPoolExecutor(len(ALL)) as pool:

@@ -4,7 +4,6 @@ import base64
 import hashlib
 import os
 import secrets
-import shutil
 import socket
 import subprocess
 from contextlib import contextmanager
@@ -15,8 +14,8 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
+from tests import conda
 
 NAME, USER = "s3.example.test", "citadelle"
 PACKAGE = "minio-server=2025.01.20.14.49.07"
@@ -29,13 +28,7 @@ LOCK = (
 
 def program():
     """Return MinIO's server, installed from conda-forge unless the machine has one."""
-    own = ROOT / "build" / "minio"
-    found = shutil.which("minio") or own / "bin" / "minio"
-    if not Path(found).exists():
-        assert shutil.which("micromamba"), "ce test demande minio, ou micromamba qui l'installe"
-        install = ["micromamba", "create", "-qy", "-p", own, "-c", "conda-forge", PACKAGE]
-        subprocess.run(install, check=True)
-    return found
+    return conda.program("minio", PACKAGE)
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,7 @@
  * How each prepared statement was described to the current client of a transaction pool.
  *
  * Only the parameters that PgBouncer tracks follow a client from one connection to the next, on any
- * node. The list is therefore text, reported as citadelle.d0 to citadelle.d63, and PgBouncer gives
+ * node. The list is therefore text, reported as citadelle.d0 to citadelle.d79, and PgBouncer gives
  * back by SET the parts that differ from the previous client's. They are not real settings: neither
  * ROLLBACK nor RESET ALL makes a driver forget a description.
  */
@@ -12,11 +12,11 @@
 
 #define PREFIX "citadelle.d"
 /* As in config/pgbouncer/pgbouncer.ini.j2. All its SETs must fit in one TLS record. */
-#define PARTS 64
+#define PARTS 80
 /* PgBouncer skips a value of more than 125 bytes; before 1.26, one of more than 64 could stall it. */
 #define PART_BYTES 120
 /* So many are kept sorted: clients with the same statements then cost no SET. */
-#define SORTED 100
+#define SORTED 256
 
 typedef struct Entry
 {

@@ -160,9 +160,9 @@ def test_prepared_delete_goes_to_the_new_temporary_table(client, admin, service)
 def test_many_statements_follow_their_client(client, admin):
     """More than the list holds: pgx's 512 are all kept, an older one is refused."""
     one, other = client(), client()
-    for number in range(700):
+    for number in range(900):
         assert not one.prepare(f"s{number}", f"{DOSE} -- {number}").error
-    for number in range(700 - 512, 700, 7):
+    for number in range(900 - 512, 900, 7):
         _run(other, f"s{number}", f"SELECT {number}")
         assert one.execute(f"s{number}").rows == [(FIVE,)]
     admin.query(TO_REAL)

@@ -142,6 +142,7 @@ class _Holder:
     databases: Sequence[Database]
     switch: deadman.Switch
     renewed: float = field(default_factory=time.monotonic)
+    undrained: int = 0
 
     @property
     def consoles(self) -> dict[str, Connection]:
@@ -159,7 +160,8 @@ class _Holder:
                 raise CitadelleError(
                     f"PAUSE impossible sur {pgbouncer.names(o.database for o in missed)} "
                     f"({', '.join(sorted(reasons))}) : une transaction dure. Rien n'a été changé, "
-                    "les clients continuent. Voir --wait et --terminate-after."
+                    "les clients continuent (ceux du mode session, parfois sur une nouvelle "
+                    "connexion). Voir --wait et --terminate-after."
                 )
             self.pause.resume()
             drain.again()
@@ -173,7 +175,10 @@ class _Holder:
                 return refused
             if late:
                 entries = [order.database for order in late]
-                if not sessions.drain(self.cluster, self.consoles, entries, PAUSE_SECONDS):
+                if not sessions.drain(
+                    self.cluster, self.consoles, entries, PAUSE_SECONDS, self.undrained
+                ):
+                    self.undrained += 1
                     return late
                 self.keep_alive(0)
         self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS

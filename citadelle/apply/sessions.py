@@ -8,16 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from citadelle.base import progress
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
 from citadelle.model.cluster import Cluster
 
-# Just over GRACE_MS, after which no transaction starts. A PostgreSQL of an earlier release lets
-# them start: those are not waited for.
-GRACE_SECONDS = 1.1
+# After which no transaction starts. A PostgreSQL of an earlier release lets them start: those are
+# not waited for. The second, after a failure: a transaction that opens another connection waits for
+# the paused entry, so few must start.
+GRACE_MS, SHORT_GRACE_MS = 1000, 100
+# From so many failures on, a transaction that is idle for so long is taken for such a one.
+FAILURES, IDLE_SECONDS = 3, 1.5
 DRAIN = """
 SET pgaudit.log = 'ddl,role';  -- or a line for each look
+SET citadelle.drain_grace = {grace};
 DO $$
 DECLARE
     pids int[] := ARRAY{pids};
@@ -26,11 +31,12 @@ DECLARE
     running bigint;
 BEGIN
     PERFORM set_config('citadelle.drain', pid::text, true) FROM unnest(pids) AS pid;
-    closed := clock_timestamp() + interval '{grace} s';
+    closed := clock_timestamp() + interval '{grace} ms' + interval '0.1 s';
     WHILE clock_timestamp() < closed + interval '{seconds} s' LOOP
         PERFORM pg_sleep(0.02), pg_stat_clear_snapshot();
         SELECT count(*), count(*) FILTER (WHERE clock_timestamp() < closed
-            OR coalesce(xact_start < closed, state NOT LIKE 'idle%'))
+            OR coalesce(xact_start < closed, state NOT LIKE 'idle%') AND NOT ({forced}
+            AND state LIKE 'idle%' AND state_change < clock_timestamp() - interval '{idle} s'))
         INTO present, running FROM pg_stat_activity WHERE pid = ANY (pids);
         EXIT WHEN present = 0;
         PERFORM pg_terminate_backend(pid) FROM pg_stat_activity
@@ -42,7 +48,11 @@ SELECT count(*) FROM pg_stat_activity WHERE pid = ANY (ARRAY{pids});
 
 
 def drain(
-    cluster: Cluster, consoles: Mapping[str, Connection], paused: Sequence[Database], seconds: float
+    cluster: Cluster,
+    consoles: Mapping[str, Connection],
+    paused: Sequence[Database],
+    seconds: float,
+    failures: int = 0,
 ) -> bool:
     """End these entries' sessions; False, and the idle ones stay, if a transaction lasts longer."""
     entries = {(one.pooler, one.name) for one in paused}
@@ -54,5 +64,10 @@ def drain(
     ]
     if not pids:
         return True
-    sql = DRAIN.format(pids=pids, grace=GRACE_SECONDS, seconds=seconds)
+    if forced := failures >= FAILURES:
+        progress.console.print(
+            "[yellow]⚠[/] Mode session : les transactions qui restent inactives sont annulées."
+        )
+    grace = SHORT_GRACE_MS if failures else GRACE_MS
+    sql = DRAIN.format(pids=pids, grace=grace, seconds=seconds, forced=forced, idle=IDLE_SECONDS)
     return int(postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), sql)) == 0

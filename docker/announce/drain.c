@@ -3,8 +3,9 @@
  *
  * From outside, a session can be ended between its pool's check and its first query, or just as a
  * transaction starts. Here, a marked session first ends at its next check, which the application's
- * pool expects; after GRACE_MS, it also ends rather than start a transaction. The superuser marks
- * one with SET LOCAL citadelle.drain = pid, until that transaction ends (citadelle/apply/sessions.py).
+ * pool expects; after citadelle.drain_grace, it also ends rather than start a transaction. The
+ * superuser marks one with SET LOCAL citadelle.drain = pid, until that transaction ends
+ * (citadelle/apply/sessions.py).
  */
 #include "postgres.h"
 
@@ -19,23 +20,21 @@
 
 #include "announce.h"
 
-#define GRACE_MS 1000
-
 static bool requested, pooled;
 static bool starting;			/* nothing has run since the last transaction */
-static int	marked_pid;
+static int	marked_pid, grace_ms;
 static bool marking;
-/* By ProcNumber: since when it is marked, or 0. */
+/* By ProcNumber: when its grace period ends, or 0. */
 static pg_atomic_uint64 *marks;
 static shmem_request_hook_type next_request;
 static shmem_startup_hook_type next_startup;
 
 static void
-end_if_marked_for(int milliseconds)
+end_if_marked(bool at_once)
 {
-	TimestampTz since = pg_atomic_read_u64(&marks[MyProcNumber]);
+	TimestampTz deadline = pg_atomic_read_u64(&marks[MyProcNumber]);
 
-	if (since && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), milliseconds))
+	if (deadline && (at_once || GetCurrentTimestamp() >= deadline))
 		ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN),
 				errmsg("terminating connection for planned maintenance"),
 				errdetail("No transaction was in progress."), errhint("Connect again."));
@@ -46,7 +45,7 @@ before_request(const Message *message)
 {
 	if (starting && !IsTransactionOrTransactionBlock() &&
 		(message->type == PqMsg_Query || message->type == PqMsg_Parse || message->type == PqMsg_Bind))
-		end_if_marked_for(GRACE_MS);
+		end_if_marked(false);
 }
 
 /* A check is an empty query, a comment or SELECT 1. */
@@ -63,7 +62,7 @@ before_answer(const Message *reply)
 		starting = false;
 		if (reply->type == PqMsg_EmptyQueryResponse || pg_strcasecmp(text, "SELECT 1") == 0 ||
 			pg_strcasecmp(text, "SELECT 1;") == 0)
-			end_if_marked_for(0);
+			end_if_marked(true);
 	}
 	return true;
 }
@@ -85,7 +84,8 @@ mark(int pid, void *extra)
 	PGPROC	   *process = pid && MyBackendType == B_BACKEND ? BackendPidGetProc(pid) : NULL;
 
 	if (process)
-		pg_atomic_write_u64(&marks[GetNumberFromPGProc(process)], GetCurrentTimestamp());
+		pg_atomic_write_u64(&marks[GetNumberFromPGProc(process)],
+							TimestampTzPlusMilliseconds(GetCurrentTimestamp(), grace_ms));
 	for (int i = 0; marking && !pid && i < MaxBackends; i++)
 		pg_atomic_write_u64(&marks[i], 0);
 	marking = pid && (marking || process);
@@ -119,6 +119,8 @@ drain_pooled_sessions(void)
 							 check_pool_request, join_pool, NULL);
 	DefineCustomIntVariable("citadelle.drain", "Drains the pooled session of this process.", NULL,
 							&marked_pid, 0, 0, INT_MAX, PGC_SUSET, INTERNAL_SETTING, NULL, mark, NULL);
+	DefineCustomIntVariable("citadelle.drain_grace", "Lets drained sessions go on, in milliseconds.", NULL,
+							&grace_ms, 0, 0, INT_MAX, PGC_SUSET, INTERNAL_SETTING, NULL, NULL, NULL);
 	next_request = shmem_request_hook;
 	shmem_request_hook = request_memory;
 	next_startup = shmem_startup_hook;

@@ -16,6 +16,7 @@
 
 /* What drivers and frameworks set for a connection: track_extra_parameters (config/pgbouncer). */
 static const char *const announced[] = {
+	"bytea_output",
 	"client_min_messages",
 	"default_transaction_isolation",
 	"idle_in_transaction_session_timeout",

@@ -42,6 +42,7 @@ STATEMENTS = (
     *("SET app.unit = 'a'", "SET LOCAL app.unit = 'b'", "RESET app.unit"),
     *("SELECT set_config('app.unit', 'c', false)", "SELECT set_config('app.unit', 'd', true)"),
     *("SELECT set_config('role', session_user, false)", "RESET ROLE", "SET bytea_output = escape"),
+    "SET quote_all_identifiers = on",
     *("SELECT pg_try_advisory_lock(#)", "SELECT pg_advisory_unlock(#)"),
     "SELECT pg_try_advisory_xact_lock(#)",
     *("CREATE TEMP TABLE t (dose int)", "CREATE TEMP TABLE t (dose real) ON COMMIT DROP"),
@@ -53,7 +54,7 @@ STATEMENTS = (
 )
 STATE = """
 SELECT coalesce(current_setting('app.unit', true), ''), current_setting('role'),
-    current_setting('work_mem'), current_setting('TimeZone'), '\\x01'::bytea,
+    current_setting('work_mem'), current_setting('TimeZone'), '\\x01'::bytea, quote_ident('a'),
     replace(current_setting('search_path'), '@', '') LIKE '%\\_b',
     to_regclass('pg_temp.t'), to_regclass('pg_temp.u'), ARRAY(SELECT pg_listening_channels()),
     ARRAY(SELECT name FROM pg_cursors),

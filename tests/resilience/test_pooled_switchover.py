@@ -6,6 +6,7 @@ import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
 
@@ -73,4 +74,32 @@ def test_pool_sees_no_error_and_descriptions_follow(arena):
         assert sorted(int(n) for (n,) in kept.query("TABLE switched").rows) == sorted(written)
         assert kept.execute("s").rows == [(struct.pack("!i", 5),)]
         assert stale.execute("s").error == "08006"
+    lifecycle.wait_settled(arena)
+
+
+@pytest.mark.slow
+def test_transactions_that_open_a_second_connection(arena):
+    """One is always under way, and waits for the paused entry."""
+    stop = threading.Event()
+
+    def work():
+        while not stop.is_set():
+            with (
+                contextlib.suppress(psycopg.OperationalError),
+                connect.connection(arena, "pooled_session") as outer,
+                outer.transaction(),
+            ):
+                outer.execute("SELECT pg_sleep(0.3)")
+                connect.write(arena, "pooled_session")
+
+    lifecycle.wait_settled(arena)
+    with ThreadPoolExecutor() as threads:
+        workers = [threads.submit(work) for _ in range(4)]
+        try:
+            done = invoke(arena.home, "switchover")
+        finally:
+            stop.set()
+
+    assert [one.exception() for one in workers] == [None] * 4
+    assert (done.returncode, "sont annulées" in done.stdout) == (0, True), done.stdout + done.stderr
     lifecycle.wait_settled(arena)

@@ -36,7 +36,11 @@ def lint(session: nox.Session) -> None:
     scripts += ["docker/backup/pgbackrest-push", "docker/pgbouncer/start", "docker/vip/start"]
     scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay", "resolve")]
     scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
-    scripts += ["docker/monitor/fetch-wal", "docker/monitor/delta-restore"]
+    scripts += [
+        "docker/monitor/fetch-wal",
+        "docker/monitor/delta-restore",
+        "docker/backup/keep-wal",
+    ]
     scripts += sorted(str(path) for path in Path("scripts").glob("*.sh"))
     session.run("shellcheck", *scripts, external=True)
 

@@ -64,7 +64,7 @@ RUN apt-get update && apt-get install -y rclone curl && rm -rf /var/lib/apt/list
  && groupadd -g ${UID_PG} postgres && useradd -r -u ${UID_BACKUP} -g postgres -d /nonexistent pgbackrest \
  && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies
 COPY log/keep /usr/local/sbin/
-COPY backup/mirror.py backup/object_lock.py backup/repository_files.py backup/archives.py backup/wal_index.py /usr/local/lib/citadelle/
+COPY backup/mirror.py backup/object_lock.py backup/repository_files.py backup/archives.py backup/timelines.py backup/wal_index.py /usr/local/lib/citadelle/
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
 # keepalived, where .env names a virtual address.
@@ -143,11 +143,12 @@ RUN python3 -m venv /opt/patroni \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
 # Its way to etcd is kept beside ours, which looks at what comes that way.
-# Likewise its API, to which ours adds metrics, a quicker switchover, and logical slots that wait.
-COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py patroni/logical.py /tmp/
+# Likewise its API, which imports our other modules.
+COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py patroni/logical.py patroni/promotion.py patroni/rejoin.py /tmp/
 RUN cd /opt/patroni/lib/python3.*/site-packages/patroni \
  && mv dcs/etcd3.py dcs/etcd3_patroni.py && install -m 0644 /tmp/etcd3.py dcs/etcd3.py \
- && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py /tmp/logical.py .
+ && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py /tmp/logical.py \
+      /tmp/promotion.py /tmp/rejoin.py .
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.
@@ -220,7 +221,8 @@ COPY succession/*.py /usr/local/lib/citadelle/succession/
 COPY succession/start /usr/local/bin/start
 COPY monitor /usr/local/lib/citadelle/monitor
 COPY backup /usr/local/lib/citadelle/backup
-RUN /usr/bin/python3 -m compileall -q /usr/local/lib/citadelle/backup
+RUN /usr/bin/python3 -m compileall -q /usr/local/lib/citadelle/backup \
+ && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/unarchived
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER postgres
 ENTRYPOINT ["/usr/local/bin/start"]

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import yaml
 
 from citadelle.apply import volumes
+from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_advancing
 from citadelle.clients import dcs, etcd, postgres
@@ -21,6 +22,8 @@ from citadelle.model.topology import Topology
 from citadelle.observe.diagnosis import NOBODY
 
 STALLED_SECONDS, ANSWER_SECONDS = 180, 10
+# As in docker/backup/timelines.py.
+MOST_SKIPPED = 1000
 # Without a primary, replay ends by waiting for more WAL.
 REPLAY = """
 SELECT pg_last_wal_replay_lsn() - '0/0', wait_event = 'RecoveryRetrieveRetryInterval'
@@ -42,7 +45,7 @@ class Position:
         return f"timeline {self.timeline}, {self.lsn >> 32:X}/{self.lsn & 0xFFFFFFFF:X}"
 
 
-def _identifiers(cluster: Cluster) -> dict[str, str]:
+def identifiers(cluster: Cluster) -> dict[str, str]:
     """Return the system identifier of each node that has data."""
     nodes = sorted(preflight.with_data(cluster) & {*cluster.pg})
     said = {node: volumes.within(cluster, node, IDENTIFIER).strip() for node in nodes}
@@ -53,7 +56,7 @@ def suspend(cluster: Cluster) -> None:
     """If there are data, have a blank etcd promote nobody; before Patroni can log in to it."""
     client = etcd.Etcd(cluster)
     done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
-    if not done and (found := _identifiers(cluster)):
+    if not done and (found := identifiers(cluster)):
         shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
         values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
         dcs.write(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
@@ -67,9 +70,10 @@ def suspended(cluster: Cluster) -> bool:
 def hold(cluster: Cluster) -> None:
     """Appoint the most advanced of all nodes; CitadelleError if one cannot say how far it was."""
     advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
-    if empty := sorted({*cluster.pg} - {*_identifiers(cluster)}):
+    if empty := sorted({*cluster.pg} - {*identifiers(cluster)}):
         raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
     found = positions(cluster, cluster.pg, f"« invoke up » attend encore ce nœud ; {advice}")
+    found = on_branch(cluster, found)
     node = most_advanced(cluster.topology, found)
     if found[node] < max(found.values()):
         raise CitadelleError(f"Le nœud le plus avancé a priority: 0 (machines.yml). {advice}")
@@ -85,6 +89,10 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
             said = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
         except CitadelleError:
             return f"{node} démarre"
+        if not said.strip() and (own := patroni.state(node)).get("role") == "primary":
+            # Patroni promotes a synchronous standby by itself.
+            found[node] = Position(int(own.get("timeline") or 0), 0)
+            return ""
         lsn, _, ended = said.strip().partition("|")
         if ended != "t" or not (timeline := patroni.state(node).get("timeline")):
             return f"{node} rejoue son WAL ({lsn})"
@@ -98,6 +106,22 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
     return found
 
 
+def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:
+    """Leave out the nodes that were promoted without the lock, unless there are no others."""
+    known = timelines.observe(cluster.topology)
+    strays = known.strays if known else {}
+    return {node: end for node, end in found.items() if end.timeline not in strays} or found
+
+
+def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> int:
+    """Return the number above which the next promotion goes (docker/patroni/promotion.py)."""
+    keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
+    name = f"timelines/{keys.texts.get('initialize')}"
+    taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
+    dcs.put(cluster, name, json.dumps({"timeline": taken + margin}))
+    return taken + margin
+
+
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
     """Return who may be promoted and loses least; among equals, whom machines.yml prefers."""
     if not (allowed := sorted(filter(topology.priority, found))):
@@ -109,6 +133,7 @@ def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
 
 def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str] = ()) -> None:
     """Have Patroni promote this node and no other; those ``left_out`` keep their data, stopped."""
+    skip_timelines(cluster)
     values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
     dcs.write(
         etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
@@ -118,5 +143,5 @@ def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str]
 def release_empty(cluster: Cluster) -> None:
     """End the quarantine of nodes that have no data to keep: their machine was replaced."""
     if held := {*dcs.read(cluster).below(dcs.QUARANTINE)}:
-        empty = (held & {*cluster.pg}) - {*_identifiers(cluster)}
+        empty = (held & {*cluster.pg}) - {*identifiers(cluster)}
         dcs.delete(cluster, *(dcs.QUARANTINE + node for node in empty))

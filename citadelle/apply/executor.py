@@ -65,6 +65,8 @@ def rolling_only(found: Plan) -> None:
                 f"Cluster pas sain, rien de plus n'est touché : {action.target} : {action.reason}"
                 " (« invoke up »)."
             )
+    if found.emptied:
+        console.print(f"[yellow]⚠[/] {plain(found.emptied)}.")
 
 
 def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -> Plan:
@@ -90,7 +92,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     if scope.node in cluster.pgbouncer and behind:
         # It counts on them to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    return planning.explained(cluster, found, scope)
+    return planning.with_unlogged(cluster, planning.explained(cluster, found, scope))
 
 
 def _check_declared(cluster: Cluster, found: Plan) -> None:

@@ -74,14 +74,17 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
             election.hold(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
-            # The first to come makes the cluster: not a node of the remote datacentre.
-            start(cluster, *(node for node in cluster.pg if not cluster.topology.is_remote(node)))
+            # The first to come makes the cluster.
+            near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
+            first = max(near, key=cluster.topology.priority)
+            start(cluster, *(near if election.identifiers(cluster) else [first]))
             wait_primary(cluster)
         start(cluster, *cluster.topology.container_names, spare=spare)
         _reopen_poolers(cluster, ran)
         wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
+        volumes.ensure_unarchived(cluster, *cluster.pg)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
     if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:

@@ -15,7 +15,7 @@ from functools import partial
 
 import httpx
 
-from citadelle.apply import disks, lifecycle, pause, sessions, switchover
+from citadelle.apply import disks, lifecycle, pause, sessions, switchover, transactions, volumes
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.drain import HELD_SECONDS, Wait
 from citadelle.apply.lifecycle import STOP_SECONDS
@@ -154,7 +154,9 @@ def _pod(roll: Roll, action: Action) -> None:
     """A replica's pod, without readers behind it."""
     topology, steps, node = roll.cluster.topology, roll.steps, action.target
     network, database, gateway, *beside = topology.services(node)
+    transactions.await_overflowed(roll.cluster, node, roll.patience)
     with steps.step(f"{node} : point de contrôle"):
+        volumes.ensure_unarchived(roll.cluster, node)
         postgres.checkpoint(topology, node)
     _wait_other_reader(roll, node)
     _leave_reads(roll, node, topology.container(gateway))

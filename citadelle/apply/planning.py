@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from jinja2 import UndefinedError
 
-from citadelle.apply import applied, desired, observed
+from citadelle.apply import applied, desired, observed, unlogged
 from citadelle.apply.actions import Action, Change, Kind
 from citadelle.apply.desired import Desired
 from citadelle.apply.observed import Observed
@@ -51,6 +51,8 @@ class Plan:
     actions: Sequence[Action]
     desired: Desired
     observed: Observed
+    # The UNLOGGED tables that it empties (French).
+    emptied: str = ""
 
     @property
     def changes(self) -> list[Action]:
@@ -87,6 +89,18 @@ def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
             causes[name] = (*causes.get(name, ()), change)
     wanted = replace(found.desired, causes=causes)
     return Plan(plan(wanted, found.observed, scope), wanted, found.observed)
+
+
+def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
+    """Return the plan with, on its change of primary, the tables that this empties."""
+    leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
+    if not (leader and changes and (emptied := unlogged.warning(cluster.topology, leader))):
+        return found
+    actions = [
+        replace(one, effect=f"{one.effect} ; {emptied}") if one in changes else one
+        for one in found.actions
+    ]
+    return replace(found, actions=actions, emptied=emptied)
 
 
 def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:

@@ -17,7 +17,7 @@ from typing import Any
 
 import httpx
 
-from citadelle.apply import etcd_leader, pause
+from citadelle.apply import etcd_leader, pause, unlogged
 from citadelle.apply.drain import Wait
 from citadelle.apply.pause import Pause
 from citadelle.apply.transactions import Patience
@@ -25,7 +25,7 @@ from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import Steps, console, wait_until
-from citadelle.clients import engine, etcd, haproxy, pgbouncer, postgres
+from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Database
@@ -90,6 +90,8 @@ def run(
     patroni, balancers = Patroni(cluster), Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
+    if emptied := unlogged.warning(cluster.topology, plan.leader):
+        console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
     wait = Wait(patience or Patience(), direct=True, prepare=partial(_ready, cluster, plan))
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
@@ -149,7 +151,9 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     leader = patroni.require_leader()
     seen, members, chosen = (_caught_up if end_readers else _look)(cluster, leader, target)
     problems = cluster_problems(seen) + etcd.alarms(cluster)
-    if chosen in cluster.pg and patroni.damaged(chosen):
+    if chosen in cluster.pg and (
+        patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(cluster.topology)
+    ):
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
     problems += target_problems(cluster.topology, members, leader, chosen)
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):

@@ -10,10 +10,12 @@ from decimal import Decimal
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
+from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import entry
+from citadelle.observe.primary import OVERFLOWED
 
 WAIT_SECONDS = 120
 # From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
@@ -89,6 +91,36 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
         return sorted(found, key=lambda one: -one.seconds)
 
     return find
+
+
+def await_overflowed(cluster: Cluster, node: str, patience: Patience) -> None:
+    """Wait for the transactions that would keep a restarted replica closed, or end them.
+
+    Raises:
+        CitadelleError: naming those that are left when patience ends.
+    """
+    leader = Patroni(cluster).require_leader()
+
+    def find() -> dict[tuple[int, str], Transaction]:
+        rows = json.loads(postgres.run_sql(cluster.topology, leader, OVERFLOWED))
+        return {(p, at): Transaction(leader, p, at, db, role, s, "") for p, at, db, role, s in rows}
+
+    if not (first := find()):
+        return
+    named = "\n".join(
+        f"    base {one.database}, rôle {one.role}, depuis {duration(one.seconds)} (pid {one.pid})"
+        for one in [*first.values()][:SHOWN]
+    )
+    why = f"Redémarré, {node} resterait fermé jusqu'à leur fin (plus de 64 savepoints) :\n{named}"
+    console.print(f"  Transactions attendues. {plain(why)}")
+    delay = patience.wait if patience.terminate_after is None else patience.terminate_after
+    try:
+        wait_until(lambda: "en cours" if find().keys() & first else None, "Transactions", delay)
+    except CitadelleError:
+        if patience.terminate_after is None:
+            advice = "Relancez après, ou voyez --wait et --terminate-after."
+            raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}") from None
+        terminate(cluster, first.values())
 
 
 def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:

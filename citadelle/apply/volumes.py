@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
 from citadelle.clients.confined import WRITE_ANY, Confined
 from citadelle.deploy import images
 from citadelle.machines import preflight
@@ -33,6 +34,16 @@ def within(cluster: Cluster, node: str, script: str) -> str:
     """Run them on the data of a node."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
     return run(image, f"{cluster.name}_data-{node}", script)
+
+
+def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
+    """Give the volume of an earlier release the folder of docker/backup/keep-wal."""
+    folder, owner = f"{DATA}/unarchived", UID[Role.PG]
+    for node in nodes:
+        try:
+            engine.execute(cluster.topology.container(node), "test", "-w", folder)
+        except CitadelleError:
+            within(cluster, node, f"mkdir -p -m 700 {folder}; chown -h {owner}:{owner} {folder}")
 
 
 def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:

@@ -12,7 +12,7 @@ from rich.table import Table
 from citadelle.backup.repository import Repository, shown
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, duration, quantity
-from citadelle.base.progress import Steps, table, wait_advancing
+from citadelle.base.progress import Steps, printable, table, wait_advancing
 from citadelle.clients import engine, jobs, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
@@ -30,9 +30,13 @@ SET synchronous_commit = local;
 SELECT pg_current_xact_id() IS NULL;
 SELECT pg_walfile_name(pg_switch_wal());
 """
-# What timeline it is of does not matter, nor a history file between two.
+# Not a history file between two.
 LAST = """
 SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$';
+"""
+# What docker/monitor/archive.py has still to send.
+KEPT = """
+SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f <> 'new';
 """
 # Without any segment arriving.
 FLUSH_SECONDS = 60
@@ -72,15 +76,51 @@ def warnings(
             f"le dépôt ne reçoit plus rien depuis {duration(repository.failing)} : ce qui s'écrit "
             "depuis ne se restaurerait pas (« invoke backup.check »)"
         )
+    yield from _failures(repository)
     if not repository.backups:
         yield "aucune sauvegarde, rien ne se restaurerait : « invoke backup »"
         return
     yield from damage(repository)
     yield from holes(repository, s)
+    yield from strays(repository, s, repository.backups[-1].start)
     age = (now - repository.backups[-1].stop).total_seconds()
     longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
     if age > (longest + 1) * DAY:
         yield f"dernière sauvegarde il y a {int(age // DAY)} jours : « invoke backup.check »"
+
+
+def _failures(repository: Repository) -> Iterator[str]:
+    if repository.full:
+        yield "le dépôt est plein : agrandissez son disque, ou baissez BACKUP_KEEP (« invoke up »)"
+    if repository.failure:
+        yield f"la dernière sauvegarde a échoué ({reason(repository.failure)}) : « invoke backup »"
+    if repository.branches and (rivals := repository.branches.rivals):
+        yield (
+            f"les timelines {', '.join(map(str, rivals))} ont continué en même temps : sans "
+            "primaire, « invoke restore » demandera --timeline"
+        )
+
+
+def strays(repository: Repository, s: Settings, since: datetime | None = None) -> Iterator[str]:
+    """Yield, in French, the timelines that were never the cluster's; or only the recent ones."""
+    if found := repository.branches:
+        for number, last in found.strays.items():
+            if since is None or last > since:
+                yield (
+                    f"le dépôt a une branche étrangère, la timeline {number} (dernier WAL le "
+                    f"{shown(last, s)}), d'un nœud promu sans le verrou du primaire : les "
+                    f"restaurations suivent la timeline {found.current} (docs/restauration.md)"
+                )
+
+
+def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[str]:
+    """Yield, in French, the nodes on which a backup has read a damaged page."""
+    for node, file in repository.damaged_nodes.items() if repository else ():
+        if node in topology.pg:
+            yield (
+                f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)}) : "
+                f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/reparation.md)"
+            )
 
 
 def damage(repository: Repository) -> Iterator[str]:
@@ -89,6 +129,8 @@ def damage(repository: Repository) -> Iterator[str]:
     for one in (one for one in repository.backups if one.damage):
         needed = advice if repository.backups[-1].damage else ""
         yield f"la sauvegarde {one.label} est abîmée ({one.damage}){needed}"
+    if repository.backups and (last := repository.backups[-1]).error:
+        yield f"la dernière sauvegarde, {last.label}, a des pages abîmées{advice}"
     if wal := repository.damaged_wal:
         yield f"{quantity(len(wal), 'segment illisible')} dans les archives, à partir de {wal[0]}"
     if repository.unexplained:
@@ -189,7 +231,10 @@ def flush(cluster: Cluster) -> str:
 
     def missing() -> str | None:
         last = postgres.run_sql(topology, leader, LAST).strip()
-        return None if last[8:] >= segment[8:] else f"dernier segment arrivé : {last or 'aucun'}"
+        if last < segment:
+            return f"dernier segment arrivé : {last or 'aucun'}"
+        kept = postgres.run_sql(topology, leader, KEPT).strip()
+        return None if kept == "0" else f"segments de l'ancien primaire à envoyer : {kept}"
 
     advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
     wait_advancing(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
@@ -219,6 +264,7 @@ def listed(repository: Repository, settings: Settings) -> Table:
     for one in repository.backups:
         good = "[red]pages abîmées[/]" if one.error else "saine"
         good = "[red]abîmée[/]" if one.damage else good
+        good = "hors branche" if one.abandoned else good
         row = (shown(one.stop, settings), NAMES[one.kind])
         grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
     lines = [

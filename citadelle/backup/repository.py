@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
 from citadelle.model.settings import Settings
@@ -19,6 +20,7 @@ SET statement_timeout = '2s';
 SELECT extract(epoch FROM last_failed_time) FROM pg_stat_archiver
 WHERE last_failed_time IS NOT NULL;
 """
+FIELDS = ("size", "stored", "first", "last", "error", "version", "damage", "abandoned")
 
 
 @dataclass(frozen=True)
@@ -38,6 +40,8 @@ class Backup:
     version: str = ""
     # Why it cannot be restored, in French.
     damage: str = ""
+    # It lies on no branch that the cluster was on.
+    abandoned: bool = False
 
 
 @dataclass(frozen=True)
@@ -79,11 +83,17 @@ class Repository:
     unexplained: bool = False
     # What docker/backup/mirror.py says of each copy.
     copies: dict[str, dict[str, Any]] = field(default_factory=dict)
+    branches: timelines.Timelines | None = None
+    # By node, a file in which a backup has read a damaged page.
+    damaged_nodes: dict[str, str] = field(default_factory=dict)
+    # Why the last backup failed; whether its disk is full.
+    failure: str = ""
+    full: bool = False
 
     def spans(self) -> list[Span]:
         """Return every time that can be restored, oldest first, those that touch made one."""
         found: list[Span] = []
-        for backup in (one for one in self.backups if not one.damage):
+        for backup in (one for one in self.backups if not (one.damage or one.abandoned)):
             end = self._reaches(backup)
             if found and backup.stop <= found[-1].end:
                 found[-1] = Span(found[-1].start, max(end, found[-1].end))
@@ -123,12 +133,11 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
             row["type"],
             _moment(row["start"]),
             _moment(row["stop"]),
-            *(
-                row[name]
-                for name in ("size", "stored", "first", "last", "error", "version", "damage")
-            ),
+            *(row[name] for name in FIELDS),
         )
-        for row in ({"version": "", "damage": ""} | one for one in found["backups"])
+        for row in (
+            {"version": "", "damage": "", "abandoned": False} | one for one in found["backups"]
+        )
     )
     archived = _moment(found["archived"]) if found["archived"] else None
     silent = failed_at is not None and archived is not None and failed_at > archived.timestamp()
@@ -146,6 +155,10 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
         damaged_wal=tuple(found.get("damaged_wal", ())),
         unexplained=found.get("unexplained", False),
         copies=found.get("copies", {}),
+        branches=timelines.read(found),
+        damaged_nodes=found.get("damaged_nodes", {}),
+        failure=found.get("failure", ""),
+        full=found.get("full", False),
     )
 
 
@@ -168,6 +181,7 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
             *(one.label for one in repository.backups if one.damage),
             *repository.damaged_wal,
         ],
+        "stray_timelines": [*repository.branches.strays] if repository.branches else [],
         "restorable": [
             {"from": span.start.isoformat(), "to": span.end.isoformat()}
             for span in repository.spans()

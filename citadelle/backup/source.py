@@ -12,6 +12,7 @@ from citadelle.backup import backups
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
 from citadelle.clients.confined import Confined
+from citadelle.clients.patroni import Patroni
 from citadelle.deploy import delivery, image_build, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import COPY, UID, Container, Role
@@ -74,11 +75,20 @@ class Source:
         own = [*self._mounts("rw"), "--tmpfs=/tmp", *options]
         return Confined(self._image("mirror"), network=network, user=user, options=own)
 
-    def survey(self, to: datetime | None = None, *, fallback: bool = True) -> dict[str, Any]:
+    def survey(
+        self, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
+    ) -> dict[str, Any]:
         """Return its state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
-        wanted = json.dumps({"target": to.timestamp() if to else None, "fallback": fallback})
-        argv = (*pgbackrest.program("restore_plan"), wanted)
+        wanted = {"target": to.timestamp() if to else None, "fallback": fallback}
+        wanted |= {"timeline": timeline, "leader": self.leader()}
+        argv = (*pgbackrest.program("restore_plan"), json.dumps(wanted))
         return dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
+
+    def leader(self) -> int:
+        """Return the timeline of the primary that holds the lock and archives here; else 0."""
+        patroni = Patroni(self.cluster)
+        leader = None if self.temporary else patroni.leader()
+        return int(patroni.state(leader).get("timeline") or 0) if leader else 0
 
     def is_empty(self) -> bool:
         """Tell whether it lacks what makes a repository, as after an interrupted copy into it."""

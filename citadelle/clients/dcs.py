@@ -75,6 +75,12 @@ def write(client: Etcd, seen: Keys, values: Mapping[str, str]) -> None:
         raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
 
 
+def put(cluster: Cluster, name: str, text: str) -> None:
+    """Write one key, whoever leads."""
+    value = {"value": base64.b64encode(text.encode()).decode()}
+    as_root(cluster).call("/kv/put", key_of(prefix(cluster.topology) + name) | value)
+
+
 def delete(cluster: Cluster, *names: str) -> None:
     """Delete these keys, if they are there."""
     client = as_root(cluster)

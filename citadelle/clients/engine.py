@@ -213,9 +213,10 @@ def execute(container: str, *argv: str, stdin: bytes | None = None, seconds: flo
     return docker("exec", *options, container, *argv, stdin=stdin, seconds=seconds)
 
 
-def logs(container: str, since: str = "") -> str:
+def logs(container: str, since: str = "", lines: int = 0) -> str:
     """Return a container's log, both of its streams, possibly since a moment (RFC 3339)."""
     options = [f"--since={since}"] if since else []
+    options += [f"--tail={lines}"] if lines else []
     result = subprocess.run(
         command("logs", *options, container),
         stdout=subprocess.PIPE,

@@ -67,6 +67,20 @@ def drilled(topology: Topology, when: datetime, seconds: float, problems: Sequen
     engine.execute(jobs(topology), *KEEPER, *words, seconds=LOOK_SECONDS)
 
 
+def damaged_nodes(topology: Topology) -> list[str]:
+    """Return the nodes on which a backup has read a damaged page, if the repository answers."""
+    try:
+        return [*state(topology, LOOK_SECONDS).get("damaged_nodes", ())] if topology.backup else []
+    except CitadelleError:
+        return []
+
+
+def rebuilt(topology: Topology, node: str) -> None:
+    """Let backups read a node again."""
+    if node in damaged_nodes(topology):
+        engine.execute(jobs(topology), *KEEPER, "rebuilt", node, seconds=LOOK_SECONDS)
+
+
 def order(topology: Topology, *words: str, seconds: float = 60) -> str:
     """Have pgBackRest do something, and return what it said."""
     return engine.execute(jobs(topology), *COMMAND, *words, seconds=seconds)

@@ -15,6 +15,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import alone, current_cluster, moment, operator, warn
+from citadelle.model.cluster import Cluster
 from citadelle.model.planning import BACKUP_TYPES
 
 GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
@@ -37,6 +38,9 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
             raise CitadelleError(f"Sorte inconnue : {kind} (connues : {', '.join(BACKUP_TYPES)}).")
         with Steps().step(f"Sauvegarde {kind}") as tell:
             backups.take(cluster, BACKUP_TYPES[kind], tell, attach=True)
+        found = repository.observe(cluster.topology, seconds=pgbackrest.READ_SECONDS)
+        flawed = backups.damage(found) if found and found.backups[-1].error else ()
+        _judge([*backups.damaged_nodes(cluster.topology, found), *flawed])
 
 
 @task(name="list")
@@ -54,7 +58,7 @@ def backup_list(_c: Context) -> None:
             console.print(f"Restauration : {drilled.summary(found)}.")
         for line in mirror.summary(cluster.topology, found):
             console.print(plain(line))
-        warn([*backups.warnings(cluster.topology, found), *untried])
+        warn([*_problems(cluster, found), *untried])
         warn(mirror.warnings(cluster.topology, found))
 
 
@@ -115,7 +119,7 @@ def backup_check(_c: Context) -> None:
         except CitadelleError as error:
             problems.append(str(error))
         found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
-        _judge([*problems, *backups.warnings(topology, found), *mirror.warnings(topology, found)])
+        _judge([*problems, *_problems(cluster, found), *mirror.warnings(topology, found)])
 
 
 @task(name="verify")
@@ -129,6 +133,15 @@ def backup_verify(_c: Context) -> None:
         found = repository.read(pgbackrest.state(cluster.topology))
         _judge([*backups.damage(found), *backups.holes(found, cluster.settings)])
         console.print("Rien n'est abîmé.")
+
+
+def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str]:
+    """Return what needs somebody; a stray timeline that a backup has followed is only shown."""
+    topology = cluster.topology
+    problems = [*backups.warnings(topology, found), *backups.damaged_nodes(topology, found)]
+    if found:
+        warn(line for line in backups.strays(found, cluster.settings) if line not in problems)
+    return problems
 
 
 def _judge(problems: list[str]) -> None:

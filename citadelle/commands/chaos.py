@@ -92,7 +92,8 @@ def chaos_soak(
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
         seed = seed or 1 + secrets.randbelow(10**6)
         console.print(f"Pour rejouer ce tirage : --seed {seed}")
-        if not command.play(cluster, soak.draw(faults, seed, 60 * minutes), 1, None, databases):
+        drawn = soak.draw(faults, seed, 60 * minutes, repository=bool(cluster.topology.backup))
+        if not command.play(cluster, drawn, 1, None, databases, soak.Soak(cluster)):
             raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
 

@@ -163,7 +163,7 @@ def _print_status(seen: status.Status, *, as_json: bool) -> None:
         return
     console.print(show.cluster(seen))
     warn(seen.warnings())
-    for problem in seen.problems():
+    for problem in seen.summary():
         console.print(f"[red]✘[/] {plain(problem)}")
 
 

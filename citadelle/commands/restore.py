@@ -18,6 +18,7 @@ from citadelle.backup import fetch, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
+from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import (
     alone,
     confirm,
@@ -57,10 +58,17 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
         "table": "Avec --aside : table (schema.table) à remettre dans le cluster, sans copie.",
         "from_": "Dossier d'« invoke backup.export », à lire au lieu du dépôt.",
         "base": "Cette base seule revient ; avec --aside, celle à lire, ou celle de --table.",
+        "timeline": "Timeline à suivre, au lieu de celle du cluster.",
     },
 )
 def restore(
-    _c: Context, to: str, aside: bool = False, table: str = "", from_: str = "", base: str = ""
+    _c: Context,
+    to: str,
+    aside: bool = False,
+    table: str = "",
+    from_: str = "",
+    base: str = "",
+    timeline: int = Whole(0),
 ) -> None:
     """Revenir à un moment passé : à côté du cluster, à sa place, ou pour une seule base.
 
@@ -81,7 +89,7 @@ def restore(
             )
         cluster = current_cluster()
         database = _declared(cluster, base)
-        request = _request(cluster, to, from_)
+        request = replace(_request(cluster, to, from_), timeline=timeline)
         if table:
             _table(cluster, request, database, table)
         elif aside:

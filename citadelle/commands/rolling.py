@@ -11,7 +11,7 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle import pki
-from citadelle.apply import applied, executor, lifecycle, planning, transactions
+from citadelle.apply import applied, executor, lifecycle, planning, transactions, unlogged
 from citadelle.apply import switchover as switchover_
 from citadelle.apply import update as update_
 from citadelle.apply.actions import Change
@@ -159,6 +159,7 @@ def switchover(
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
+            warn(filter(None, [unlogged.warning(cluster.topology, found.leader)]))
             seen = transactions.finder(cluster, writers=True, direct=True)()
             if long := [one for one in seen if one.seconds >= transactions.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(transactions.listed(long))}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from citadelle.clients.dcs import QUARANTINE, Keys
 from citadelle.clients.etcd import Member
@@ -23,6 +23,16 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
         health = keys.json(f"health/{node}")
         if why := health.get("stalled", ""):
             yield f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
+        if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
+            yield (
+                f"{node} : les nouvelles connexions attendent un verrou, {why}. Attendez sa fin, "
+                "ou terminez ce processus (docs/reparation.md)"
+            )
+        if why := health.get("refused", ""):
+            yield (
+                f"{node} n'ouvre plus de session ({why}) : il se répare seul ; sinon « invoke "
+                f"node.rebuild {node} »"
+            )
         if why := health.get("repair_blocked", ""):
             yield (
                 f"{node} ne se répare pas seul : {why}. La cause levée, il reprend ; sinon "
@@ -46,6 +56,40 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
         health = keys.json(f"health/{node}")
         if health.get("repair") and not health.get("repair_blocked"):
             yield f"{node} se répare seul : {health['repair']}"
+        if what := health.get("cancelled"):
+            yield (
+                f"{node} : un ordre a été annulé, dont l'attente d'un verrou bloquait toute "
+                f"connexion ; {what}. Relancez-le après elle"
+            )
+
+
+def lost_sites(topology: Topology, words: Mapping[str, str]) -> dict[str, list[str]]:
+    """Return the datacentres where no node runs while others do, and their nodes."""
+    sites: dict[str, list[str]] = {}
+    for node in topology.nodes:
+        sites.setdefault(topology.datacenter(node), []).append(node)
+    down = ("exited", "dead", "paused", "unknown")
+    lost = {
+        name: nodes
+        for name, nodes in sites.items()
+        if {words[node] in down for node in nodes if node in (*topology.pg, *topology.etcd)}
+        == {True}
+    }
+    alive = any(words[node] not in (*down, "absent") for node in (*topology.pg, *topology.etcd))
+    return lost if alive else {}
+
+
+def lost_site(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> str:
+    """Return what to do about one."""
+    preferred, seen = name == topology.preferred_datacenter, f"le centre {name} ne répond plus"
+    if leader:
+        back = "après « invoke dr.promote », « invoke dr.failback » ; sinon " if preferred else ""
+        return f"{seen} ; {leader} sert sans lui. À son retour : {back}« invoke up »"
+    command = "dr.promote" if preferred and not quorum else "failover"
+    return (
+        f"{seen}, et personne n'écrit. S'il est perdu, « invoke {command} --plan » dit ce que "
+        "coûterait de s'en passer ; sinon, rallumez-le (docs/deux-centres.md)"
+    )
 
 
 def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:

@@ -63,7 +63,7 @@ class Advice:
 
 def advise(status: Status, vitals: Vitals) -> list[Advice]:
     """Return every piece of advice, most urgent first."""
-    found = [Advice(Urgency.NOW, problem) for problem in status.problems()]
+    found = [Advice(Urgency.NOW, problem) for problem in status.summary()]
     found += [Advice(Urgency.SOON, warning) for warning in status.warnings()]
     found += [advice for rule in RULES for advice in rule(vitals)]
     return sorted(found, key=lambda advice: advice.urgency)

@@ -178,6 +178,10 @@ def _remarks(status: Status) -> list[str]:
         found.append(f"Images : corrections de Debian jusqu'au {day:%d/%m/%Y} ({days} j).")
     if status.saved and status.saved.backups:
         found.append(backups.summary(status.saved))
+    if status.saved and status.saved.branches and (strays := status.saved.branches.strays):
+        found.append(
+            f"Branche étrangère au dépôt, ignorée : timeline {', '.join(map(str, strays))}."
+        )
     pages = (e for e in status.topology.endpoints if e.service == "watch")
     found += (f"En direct : {e.page} (docs/supervision.md)." for e in pages)
     return found

@@ -24,7 +24,7 @@ from citadelle.machines import vip
 from citadelle.model import rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import diagnosis, major, words
+from citadelle.observe import diagnosis, fatal, major, primary, words
 from citadelle.pki import overlap
 from citadelle.pki.site import service
 
@@ -99,7 +99,7 @@ class Status:
         """Who would succeed the primary within seconds, should it fall silent."""
         if any(member.alarm for member in self.etcd):
             return []
-        return [node for node, primary in self.watched.items() if primary == self.leader]
+        return [node for node, whom in self.watched.items() if whom == self.leader]
 
     @property
     def closed(self) -> list[str]:
@@ -148,6 +148,14 @@ class Status:
         if sum(m.leader for m in self.etcd) != 1:
             found.append("etcd n'a pas un chef et un seul")
         return found + replication_problems(self.topology, self.members, self.paused)
+
+    def summary(self) -> list[str]:
+        """Return the problems for a person: without the symptoms of a lost datacentre."""
+        lost = diagnosis.lost_sites(self.topology, self.containers)
+        if lost and not self.leader:
+            return self.causes
+        nodes = tuple(node for nodes in lost.values() for node in nodes)
+        return [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
 
     def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
         """Return itself; CitadelleError when it has other problems than ``but``.
@@ -244,8 +252,12 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     members, paused = Patroni(cluster).view()
     states = containers.words(cluster.topology, found, silent)
     leader = next((m.name for m in members if m.role == "leader"), None)
+    starting = [m.name for m in members if m.state == "starting"]
     return Status(
         topology=cluster.topology,
+        causes=[*primary.awaited(cluster.topology, leader, starting)]
+        if leader and starting
+        else [],
         ca=str(shown),
         members=members,
         etcd=Etcd(cluster).members(),
@@ -271,6 +283,9 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         held = pool.submit(_held, cluster, poolers)
+        asked = [seen.leader] if seen.leader else []
+        files = [pool.submit(primary.unreadable, cluster.topology, node) for node in asked]
+        roles = [pool.submit(primary.expiring, cluster.topology, node) for node in asked]
         crowded = list(_crowded(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
@@ -290,15 +305,26 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         watched=keys.below("succession/"),
         # Under an alarm, no key is written any more: they say nothing of now.
         causes=[
+            *_failures(seen),
+            *seen.causes,
+            *(line for found in files for line in found.result()),
+            *backups.damaged_nodes(cluster.topology, saved),
             *([] if any(member.alarm for member in seen.etcd) else causes),
             *filter(None, [vip.problem(cluster.topology, holders)]),
         ],
         vip_holders=holders,
-        damaged=[node for node in cluster.pg if keys.damaged(node)],
+        damaged=[
+            node
+            for node in cluster.pg
+            if keys.damaged(node)
+            or keys.json(f"health/{node}").get("refused")
+            or (saved and node in saved.damaged_nodes)
+        ],
         unkept=vault.advice(cluster.home),
         saved=saved,
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
+            *(line for found in roles for line in found.result()),
             *major.warnings(cluster.home),
             *drilled.warnings(saved),
             *mirror.warnings(cluster.topology, saved),
@@ -307,6 +333,14 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
             *pki.ageing(cluster),
         ],
     )
+
+
+def _failures(seen: Status) -> Iterator[str]:
+    """Yield the datacentres that are lost, and why components do not start."""
+    quorum = any(member.healthy for member in seen.etcd)
+    for name in diagnosis.lost_sites(seen.topology, seen.containers):
+        yield diagnosis.lost_site(seen.topology, name, seen.leader, quorum=quorum)
+    yield from fatal.causes(seen.topology, seen.containers, seen.inspected)
 
 
 def _refusals(

@@ -137,7 +137,7 @@ def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
         last = _last(copy)
         drill.loss_seconds = max(0.0, drill.moment.timestamp() - last)
         drill.size = int(copy.sql(SIZE))
-        drill.problems += _missing(written.entries, _rows(copy, written.run))
+        drill.problems += _missing(written.entries, rows(copy, written.run))
         drill.problems += _late(drill.loss_seconds, s.backup_archive_seconds)
     with steps.step("Tables et index relus (pg_amcheck)"):
         where = ("--host=/run/postgresql", f"--port={s.pg_port}", f"--username={s.postgres_user}")
@@ -155,7 +155,7 @@ def _last(copy: Copy) -> float:
     return repository.read(state).backups[-1].stop.timestamp()
 
 
-def _rows(copy: Copy, run: UUID) -> set[tuple[int, int]]:
+def rows(copy: Copy, run: UUID) -> set[tuple[int, int]]:
     """Return the writes of a run that the copy has, read as the application."""
     s = copy.cluster.settings
     said = copy.sql(f"{ROWS} '{run}';", s.app_database, s.app_user)

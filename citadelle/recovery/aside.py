@@ -93,7 +93,7 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
     with steps.step("Ce moment est-il au dépôt ?"):
         if not request.export:
             target.archive_all(cluster, request.to)
-        plan = target.plan(copy.source, request.to)
+        plan = target.plan(copy.source, request.to, timeline=request.timeline)
         # The images of a version have Debian's too.
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")

@@ -50,12 +50,14 @@ class Request:
     export: Path | None = None
     # The database that will take the place of today's.
     base: str = ""
+    # The operator's choice; 0: the cluster's.
+    timeline: int = 0
 
     @property
     def identity(self) -> str:
         """What « the same command » is: « il y a 10 minutes » then keeps its first meaning."""
         moment = self.typed or str(self.to or "dernier")
-        more = (("from", self.export), ("base", self.base))
+        more = (("from", self.export), ("base", self.base), ("timeline", self.timeline))
         return f'--to "{moment}"' + "".join(f" --{name} {value}" for name, value in more if value)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -12,18 +10,12 @@ from citadelle.apply.election import Position
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import dcs, engine, etcd_users
+from citadelle.clients import dcs, etcd_users
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
-from citadelle.recovery import data_loss, promote, sight
-
-ADVICE = "Voir « invoke logs » ; personne n'a été promu."
-# Read by docker/monitor/fetch-wal.
-FETCH, FAILED = "/run/patroni/fetch-wal-once", "fetch-wal-failed"
-# Twice wal_retrieve_retry_interval: by then PostgreSQL has asked for its next segment.
-FETCH_SECONDS = 10
+from citadelle.recovery import catch_up, closed_replica, data_loss, promote, sight
 
 
 @dataclass(frozen=True)
@@ -66,15 +58,22 @@ def prepare(cluster: Cluster) -> Plan:
         raise CitadelleError("Patroni peut promouvoir un nœud sans perte : voir « invoke status ».")
     if why == diagnosis.PAUSED:
         raise CitadelleError(f"{why}.")
-    running = [node for node in cluster.pg if not sight.remote(cluster, node).problem]
+    running = [
+        node
+        for node in cluster.pg
+        if not sight.remote(cluster, node).problem or closed_replica.is_closed(cluster, node)
+    ]
     # One without data has nothing to keep, and copies the next primary.
     empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
     absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
-    found = election.positions(cluster, running, ADVICE)
-    node = election.most_advanced(cluster.topology, found)
+    found = {node: closed_replica.position(cluster, node) for node in running}
+    node = election.most_advanced(cluster.topology, election.on_branch(cluster, found))
     ended = sight.stopped(cluster.topology, absent)
-    has, optime = sight.remote(cluster, node).received, keys.json("status").get("optime")
+    has, optime = (
+        sight.running_or_stopped(cluster, node).received,
+        keys.json("status").get("optime"),
+    )
     loss = data_loss.bound(has, optime, ended or datetime.now(UTC), ended=bool(ended))
     return Plan(keys, node, found, absent, loss)
 
@@ -105,41 +104,22 @@ def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
     """Promote; nothing is if a primary has come back meanwhile."""
     if archive and cluster.topology.backup:
         with steps.step(f"{plan.node} rejoue le WAL archivé"):
-            _replay_archive(cluster, plan)
-        has = sight.remote(cluster, plan.node).received
+            if not catch_up.replay(cluster, plan.node):
+                raise CitadelleError(
+                    "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
+                    "promu. Relancez-le, ou ajoutez --without-archive."
+                )
+        has = sight.running_or_stopped(cluster, plan.node).received
         optime = plan.keys.json("status").get("optime")
         left = data_loss.bound(has, optime, plan.loss.until, ended=plan.loss.ended)
         console.print(f"  Perte possible désormais : {left}.")
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
+        closed_replica.promote(cluster, plan.node)
         lifecycle.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         lifecycle.suspend_strict(cluster)
     with steps.step("Écriture par chaque entrée"):
         promote.wait_entrances(cluster)
     console.print(f"{Patroni(cluster).require_leader()} est le primaire.")
-
-
-def _replay_archive(cluster: Cluster, plan: Plan) -> None:
-    container = cluster.topology.container(plan.node)
-    ended = [int(row[0]) for row in json.loads(plan.keys.texts.get("history") or "[]")]
-    timeline = max(plan.survivors[plan.node].timeline, max(ended, default=0) + 1)
-    reached = set[Position]()
-    try:
-        while True:
-            engine.execute(
-                container, "sh", "-c", f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
-            )
-            time.sleep(FETCH_SECONDS)
-            position = election.positions(cluster, [plan.node], ADVICE)[plan.node]
-            if FAILED in engine.execute(container, "ls", "/run/patroni").split():
-                raise CitadelleError(
-                    "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
-                    "promu. Relancez-le, ou ajoutez --without-archive."
-                )
-            if position in reached:
-                return
-            reached.add(position)
-    finally:
-        engine.execute(container, "rm", "-f", FETCH)

@@ -135,7 +135,7 @@ def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
         )
     with steps.step("Ce moment est-il au dépôt ?"):
         target.archive_all(cluster, request.to)
-        plan = target.plan(copy.source, request.to)
+        plan = target.plan(copy.source, request.to, timeline=request.timeline)
         advice = "retrouvez-les à côté du cluster (--aside)"
         target.refuse_version(plan, [cluster.settings.pg_major], advice)
         _refuse_full(cluster, plan["size"])
@@ -152,10 +152,11 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
                 "Le WAL n'arrive plus au dépôt ; aucune donnée n'a été remplacée. « invoke up », "
                 "puis la même commande."
             )
+        branch = request.timeline or (copy.source.leader() if archiving else 0)
         lifecycle.stop_postgres(cluster)
         if request.to is None:  # with what was written since the question
             try:
-                plan = target.plan(copy.source)
+                plan = target.plan(copy.source, timeline=branch)
             except CitadelleError as error:
                 raise CitadelleError(f"{error}\n« invoke up » relance le cluster.") from None
         copy.remove()

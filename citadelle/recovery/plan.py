@@ -21,6 +21,7 @@ OVERRIDE = "--although-alive"
 STEPS = (
     "arrêter ce qui tourne encore dans {lost}, et ne plus le laisser redémarrer",
     "refaire le quorum d'etcd de {member} seul, authentification comprise",
+    "faire rejouer à {node} le WAL archivé qui lui manque, si le dépôt répond",
     "vérifier que {lost} n'est pas revenu entre-temps",
     "promouvoir {node} par Patroni, une fois éteint le bail de l'ancien primaire",
     "écrire une ligne par le répartiteur et le PgBouncer du site distant",

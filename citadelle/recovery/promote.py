@@ -9,25 +9,27 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 import httpx
 import psycopg
 
-from citadelle.apply import lifecycle
+from citadelle.apply import election, lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
+from citadelle.deploy.containers import DISCONNECTED
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import journal, words
 from citadelle.observe.journal import Journal
-from citadelle.recovery import data_loss, fence, plan, quorum, sight
+from citadelle.recovery import catch_up, closed_replica, data_loss, fence, plan, quorum, sight
 from citadelle.recovery.plan import PromotionPlan
 
 # The old primary's lease counts anew from the recreated quorum; then a probe and a promotion.
@@ -36,6 +38,8 @@ PAST_LEASE_SECONDS = 60
 ORDER_SECONDS = 25.0
 # Both checks of the load balancer, and a pooler that waits before it asks a server again.
 ENTRANCES_SECONDS = 60
+# Left to the lost site, which may have changed its primary since the link was cut.
+UNSEEN_TIMELINES = 10
 
 # Returns what the operator typed (or gave by an option), given the sentence.
 Ask = Callable[[str], str]
@@ -136,9 +140,14 @@ def _takeover(cluster: Cluster, steps: Steps, known: Journal) -> None:
         _extend(cluster.topology, known)
     _by_hand(known)
     with _noted(cluster.home, steps, known, f"Quorum d'etcd refait de {member} seul"):
+        _start_survivors(cluster, but=member)
         _quorum(cluster, known, member)
+    if Patroni(cluster).state(known.node).get("role") != "primary":
+        with _noted(cluster.home, steps, known, f"{known.node} rejoue le WAL archivé"):
+            _catch_up(cluster, known)
     with _noted(cluster.home, steps, known, f"{known.node} promu"):
         _still_lost(cluster, known)
+        closed_replica.promote(cluster, known.node)
         _promote(cluster, known)
     lifecycle.suspend_strict(cluster)
     with _noted(cluster.home, steps, known, "Écriture par les entrées du site distant"):
@@ -188,6 +197,26 @@ def _quorum(cluster: Cluster, known: Journal, member: str) -> None:
         if wrong := quorum.problems(found, member):
             raise CitadelleError("Quorum refait, mais : " + " ; ".join(wrong))
     known.recreated = True
+
+
+def _start_survivors(cluster: Cluster, but: str) -> None:
+    """Start what is stopped at the surviving site, or has lost its pod's network."""
+    topology = cluster.topology
+    ours = [c.name for c in topology.containers if topology.is_remote(c.node) and c.name != but]
+    for order, states in (("start", ("created", "exited")), ("restart", (DISCONNECTED,))):
+        found = containers.health(cluster)
+        for name in (name for name in ours if found[name] in states):
+            with suppress(CitadelleError):  # what the promotion needs is waited for afterwards
+                engine.docker(order, topology.container(name))
+
+
+def _catch_up(cluster: Cluster, known: Journal) -> None:
+    """Give the node all that the repository holds, and a timeline that nobody has used."""
+    election.skip_timelines(cluster, known.timeline, UNSEEN_TIMELINES)
+    if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
+        closed_replica.position(cluster, known.node)
+    elif not catch_up.replay(cluster, known.node):
+        console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
 def _still_lost(cluster: Cluster, known: Journal) -> None:

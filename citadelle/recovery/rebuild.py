@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from citadelle.apply import etcd_member, lifecycle, restoring, volumes
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import dcs, engine, postgres
+from citadelle.clients import dcs, engine, pgbackrest, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import copying, journal, words
 from citadelle.recovery import etcd_repair
 
-STOP_SECONDS = 60
+STOP_SECONDS, LOOK_SECONDS = 60, 5
+TRIAL = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)"
 # pg_control first: what an interruption leaves cannot be started.
 WIPE = (
     f"{volumes.OWN}; rm -f {volumes.PGDATA}/global/pg_control; "
@@ -92,6 +95,8 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
     if not _copied(dcs.read(cluster), node):
         confirmed()
         _source(cluster, node)
+        with steps.step("Le primaire se lit en entier, sommes de contrôle comprises") as tell:
+            _read_source(cluster, tell)
         with steps.step(f"{node} arrêté, ses données effacées"):
             _wipe(cluster, node)
     with steps.step(f"{node} se recopie") as tell:
@@ -107,7 +112,30 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
 
         advice = f"Voir « invoke logs --node {node} »."
         copying.wait(cluster, missing, node, lifecycle.REPLICAS_SECONDS, advice)
+    pgbackrest.rebuilt(cluster.topology, node)
     lifecycle.resume_strict(cluster)
+
+
+def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
+    """Have the primary make the copy for nobody; CitadelleError with the file that ends it."""
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    argv = [*postgres.psql_argv(topology), f"--username={cluster.settings.replicator_user}"]
+    argv += ["--dbname=replication=true", "--output=/dev/null", f"--command={TRIAL}"]
+    pool = ThreadPoolExecutor(1)
+    work = pool.submit(
+        engine.execute, topology.container(leader), *argv, seconds=copying.COPY_SECONDS
+    )
+    pool.shutdown(wait=False)
+    while not wait([work], LOOK_SECONDS).done:
+        tell(postgres.run_sql(topology, leader, SENT).strip())
+    try:
+        work.result()
+    except CitadelleError as error:
+        said = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
+        raise CitadelleError(
+            f"{leader} ne se laisse pas copier ({said or error}). Sortez un fichier étranger de "
+            "ses données ; pour des pages abîmées, voir docs/reparation.md. Rien n'a été effacé."
+        ) from None
 
 
 def _copied(keys: dcs.Keys, node: str) -> bool:

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 import httpx
@@ -19,7 +19,7 @@ from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import diagnosis, words
-from citadelle.recovery import quorum
+from citadelle.recovery import quorum, stopped_replica
 from citadelle.recovery.data_loss import Bound, Received, bound
 from citadelle.recovery.quorum import Past
 
@@ -90,7 +90,7 @@ def look(cluster: Cluster, node: str) -> Sight:
     return Sight(
         at=datetime.now(UTC),
         lost=lost_nodes(cluster),
-        remote=remote(cluster, node),
+        remote=running_or_stopped(cluster, node),
         quorum=tuple(members),
         past=past,
         past_problem=problem,
@@ -166,6 +166,16 @@ def remote(cluster: Cluster, node: str) -> Remote:
     if recovering != "t":
         return Remote(node, role, timeline, nothing)
     return Remote(node, role, timeline, received(*values))
+
+
+def running_or_stopped(cluster: Cluster, node: str) -> Remote:
+    """Return what a node says of itself; failing that, what its files hold."""
+    if not (found := remote(cluster, node)).problem:
+        return found
+    try:
+        return Remote(node, "replica", *stopped_replica.read(cluster, node))
+    except CitadelleError as error:
+        return replace(found, problem=" ".join(str(error).split()))
 
 
 def received(position: str, replayed: str, commit: str) -> Received:

@@ -59,13 +59,16 @@ def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:
     return datetime.fromtimestamp(float(said), UTC) - lasted if said else None
 
 
-def plan(source: Source, to: datetime | None = None, *, fallback: bool = True) -> Plan:
+def plan(
+    source: Source, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
+) -> Plan:
     """Return how to restore a moment, or all that is archived by now.
 
     Raises:
         CitadelleError: naming the segment or the backup that is lacking, or the nearest moments.
     """
-    found, settings = source.survey(to, fallback=fallback), source.cluster.settings
+    found = source.survey(to, fallback=fallback, timeline=timeline)
+    settings = source.cluster.settings
     known = repository.read(found)
     if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
         raise CitadelleError(failure(found["refusal"], found.get("reached"), settings))
@@ -73,6 +76,12 @@ def plan(source: Source, to: datetime | None = None, *, fallback: bool = True) -
         repository.refuse_unreachable(known, to, settings)
     for reason in found["plan"]["skipped"]:
         console.print(f"[yellow]⚠[/] {plain(reason)} : une plus ancienne sert à sa place.")
+    if found["plan"]["damaged_pages"]:
+        console.print(
+            "[yellow]⚠[/] Cette sauvegarde a des pages abîmées, qui reviendront avec elle."
+        )
+    for line in () if timeline else backups.strays(known, settings):
+        console.print(f"[yellow]⚠[/] {line}.")
     latest = max(found["archived"] or 0, found["plan"]["stop"])
     return {**found["plan"], "moment": to.timestamp() if to else latest}
 

@@ -11,11 +11,13 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+import timelines
 import wal_index
+from timelines import HISTORY, Branch, Timeline, Tree
 from wal_index import Range, number
 
 ARCHIVE = Path("/var/lib/pgbackrest/archive/main")
@@ -27,6 +29,8 @@ MADE = BACKUPS / "made"
 DRILL = BACKUPS / "drill.json"
 # What integrity.py last found: by the names of the files, and by reading them.
 CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
+# By node, a file in which a backup has read a damaged page.
+PAGES = BACKUPS / "pages.json"
 # What mirror.py says of its copies.
 COPIES = Path("/var/lib/copies")
 STORED_LETTERS = 2**24
@@ -37,12 +41,11 @@ LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
 MOST_PROCESSES = 8
 # Segments are archived in parallel: a gap this young may only be one that is on its way.
 IN_FLIGHT_SECONDS = 3
-HISTORY = re.compile(r"[0-9A-F]{8}\.history")
 HISTORY_BYTES = 2**20
 # Why a timeline begins, where somebody chose a moment; the others begin with a new primary.
 RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
-# For each history file, whether it says so; they never change.
-HISTORIES = BACKUPS / "histories.json"
+# What each history file says, by its name and date: they are encrypted.
+HISTORIES = BACKUPS / "timelines.json"
 # More segments than any cluster writes: what comes after a return in time is numbered from the
 # next multiple on, for WAL's own numbers come again. The same for another version of PostgreSQL,
 # which cannot replay what came before.
@@ -101,20 +104,58 @@ def stored(path: Path) -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def returns() -> list[tuple[float, int, int]]:
-    """Return when somebody went back in time, the timeline that began, and its version."""
-    told = stored(HISTORIES)
-    histories = ((path, at) for path, at in arrived("*/*.history") if HISTORY.fullmatch(path.name))
-    files = {str(path.relative_to(ARCHIVE)): at for path, at in histories}
-    if new := files.keys() - told.keys():
-        told |= {name: chosen for name in new if (chosen := _chosen(name)) is not None}
+def trees(backups: Iterable[tuple[int, str, float]] = ()) -> dict[int, Tree]:
+    """Return the timelines of each version; a backup is its version, last segment and date."""
+    histories, segments, saved = _histories(), wal_index.ranges(ARCHIVE), [*backups]
+    versions = {*histories, *(one.version for one in segments), *(one[0] for one in saved)}
+    return {
+        version: Tree(
+            histories.get(version, {}),
+            [one for one in segments if one.version == version],
+            timelines.records(path.name for path in ARCHIVE.glob(f"*-{version}/*.leader")),
+            [(int(wal[:8], 16), at) for own, wal, at in saved if own == version],
+        )
+        for version in versions
+    }
+
+
+def _histories() -> dict[int, dict[int, Timeline]]:
+    found: dict[int, dict[int, Timeline]] = {}
+    cached, told = stored(HISTORIES), {}
+    for path, at in (row for row in arrived("*/*.history") if HISTORY.fullmatch(row[0].name)):
+        name = str(path.relative_to(ARCHIVE))
+        if (key := f"{name} {at}") in cached:
+            told[key] = cached[key]
+        elif (text := history(name)) is not None:
+            chosen = RESTORED.search(text.rstrip().rpartition("\n")[2])
+            told[key] = [[*timelines.forks(text).items()], bool(chosen)]
+        ends, restored = told.get(key, ((), False))
+        of_version = found.setdefault(wal_index.version(path.parent.name), {})
+        of_version[int(path.stem, 16)] = Timeline(dict(ends), at, restored)
+    if told.keys() != cached.keys():
         with contextlib.suppress(OSError):  # a restore only reads the repository
             replace(HISTORIES, json.dumps(told))
-    return sorted(
-        (at, int(Path(name).stem, 16), wal_index.version(Path(name).parent.name))
-        for name, at in files.items()
-        if told.get(name)
-    )
+    return found
+
+
+class Followed(NamedTuple):
+    """The cluster's branches by version, their segments, and when it went back in time."""
+
+    branches: dict[int, list[Branch]]
+    segments: list[Range]
+    returned: list[float]
+
+
+def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
+    """Return the archive without what was never the cluster's; ``leaders`` are by version."""
+    ours = Followed({}, [], [])
+    for version, tree in found.items():
+        leader = leaders.get(version, 0)
+        ours.branches[version] = branches = timelines.followed(tree, leader)
+        ours.returned.extend(timelines.restores(tree, leader).values())
+        for one in tree.segments:
+            ours.segments.extend(sorted(filter(None, (b.clip(one) for b in branches)))[-1:])
+    return ours
 
 
 def arrived(pattern: str) -> Iterator[tuple[Path, float]]:
@@ -137,12 +178,6 @@ def history(name: str) -> str | None:
     return None if said.returncode else said.stdout.decode(errors="replace")
 
 
-def _chosen(name: str) -> bool | None:
-    """Tell whether a history file's last line says that somebody chose a moment."""
-    text = history(name)
-    return None if text is None else bool(RESTORED.search(text.rstrip().rpartition("\n")[2]))
-
-
 def place(number: int, at: float, returned: list[float], version: int) -> int:
     """Return where a segment of a moment stands in all that was ever written."""
     return number + RETURN * sum(moment <= at for moment in returned) + VERSION * version
@@ -162,17 +197,25 @@ def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
             before, since, timeline = after + one.last - one.first, one.until, one.timeline
 
 
-def state() -> dict[str, Any]:
-    """Return what `invoke status` and `invoke backup.list` show."""
-    returned = [at for at, *_ in returns()]
-    found, known = wal_index.ranges(ARCHIVE), info()
+def state(leader: int = 0) -> dict[str, Any]:
+    """Return what `invoke status` and `invoke backup.list` show; ``leader`` as for `choose`."""
+    known = info()
+    saved = [
+        (one["database"]["id"], one["archive"]["stop"], one["timestamp"]["stop"])
+        for one in known["backup"]
+    ]
+    current, forest = known["db"][-1]["id"] if known["db"] else 0, trees(saved)
+    branches, found, returned = followed(forest, {current: leader})
     holes = [*gaps(found, returned)]
     if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
         time.sleep(IN_FLIGHT_SECONDS)
-        again = gaps(wal_index.ranges(ARCHIVE), returned)
+        again = gaps(followed(trees(saved), {current: leader}).segments, returned)
         holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
     versions = {one["id"]: one["version"] for one in known["db"]}
     rows = [_row(backup, versions, returned) for backup in known["backup"]]
+    for row in rows:
+        end = int(row["wal"][:8], 16), timelines.lsn(row["lsn"])
+        row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
     verified = stored(VERIFIED)
     damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
     unreadable = [found for name in verified.get("wal", ()) for found in arrived(name)]
@@ -184,6 +227,9 @@ def state() -> dict[str, Any]:
         "backups": [row | {"damage": _damage(row, damaged)} for row in rows],
         # Of the PostgreSQL whose WAL it takes.
         "version": known["db"][-1]["version"] if known["db"] else None,
+        "database": current,
+        "timelines": _described(forest.get(current, Tree({}, [])), leader),
+        "damaged_nodes": stored(PAGES),
         "gaps": sorted(holes, key=lambda gap: gap["last"]),
         "archived": max((one.until for one in found), default=None),
         "lsn": (max(found).last + 1) * wal_index.SEGMENT_BYTES if found else None,
@@ -193,6 +239,18 @@ def state() -> dict[str, Any]:
         "unexplained": verified.get("unexplained", False),
         "damaged_wal": [path.name[:24] for path, _ in unreadable],
         "copies": {kind: _copy(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
+    }
+
+
+def _described(tree: Tree, leader: int) -> dict[str, Any]:
+    """Return the choice of a branch, with when each other timeline's last file arrived."""
+    choice = timelines.choose(tree, leader)
+    return {
+        "current": choice.branch.tip,
+        "ends": [*choice.branch.ends.items()],
+        "free": choice.free,
+        "strays": [(one, tree.until(one)) for one in choice.strays],
+        "rivals": [(one, tree.until(one)) for one in choice.rivals],
     }
 
 

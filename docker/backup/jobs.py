@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import IO, Any
 
 import integrity
+import retention
 import take
 from archives import replace
 
@@ -46,6 +47,13 @@ def running(kind: str) -> bool:
     if lock := _lock(kind):
         lock.close()
     return lock is None
+
+
+def make_room() -> None:
+    """Expire without a new backup, which a full repository cannot take."""
+    if retention.full() and (lock := _lock("full")):
+        with lock:
+            retention.expire()
 
 
 def status(kind: str) -> dict[str, Any]:

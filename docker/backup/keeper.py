@@ -1,7 +1,8 @@
 """Takes the backups of /etc/citadelle/schedule.ini when they are due.
 
 ``state`` says what there is, ``check`` looks for the files of every backup; ``drilled`` keeps
-what came out of the last backup that was restored to see.
+what came out of the last backup that was restored to see; ``rebuilt NODE``, that its damaged pages
+are gone.
 
 Runs beside the repository, for nobody's machine has to be on at two in the morning. Nothing is
 remembered: a backup is due when the last one of its kind is older than its last appointment, so
@@ -25,7 +26,9 @@ from zoneinfo import ZoneInfo
 
 import integrity
 import jobs
-from archives import BACKUPS, CHECKED, DRILL, MADE, replace, state, stored
+import retention
+import take
+from archives import ARCHIVE, BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # For another account, to which the content of the repository is not readable.
@@ -81,7 +84,7 @@ def due(known: dict[str, Any], appointments: list[str], now: datetime) -> str | 
         return None  # `invoke upgrade` takes the first backup of a version
     # What came after a gap can only be replayed from a backup of that time.
     late = (g["next"] > last["first"] and g["until"] > last["start"] for g in known["gaps"])
-    return "incr" if any(late) else None
+    return "incr" if any(late) or last["abandoned"] else None
 
 
 def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, busy: bool) -> None:
@@ -119,8 +122,11 @@ def soundness(known: dict[str, Any]) -> Iterator[str]:
     for name, gap in [*holes.items()][-MEASURED_GAPS:]:
         yield f'citadelle_archive_gap_segments{{segment="{name}"}} {gap["next"] - gap["last"] - 1}'
     damaged = sum(bool(backup["damage"]) for backup in known["backups"])
+    damaged += any(last["error"] for last in known["backups"][-1:])
     damaged += len(known["damaged_wal"]) + known["unexplained"]
     yield f"citadelle_repository_damaged {damaged}"
+    for node in known["damaged_nodes"]:
+        yield f'citadelle_backup_damaged_pages{{node="{node}"}} 1'
     yield f"citadelle_verify_last_timestamp_seconds {known['verified'] or known['since']:.0f}"
     for kind, copy in known["copies"].items():
         last = copy["date"] or known["since"]
@@ -218,13 +224,21 @@ def look(copies: list[str]) -> dict[str, Any] | None:
         return None
     for folder in (BACKUPS.parent, BACKUPS):  # who measures reads MEASURES
         folder.chmod(0o755)
+    jobs.make_room()
     if not MADE.exists():
         replace(MADE, f"{time.time():.0f}")
     hear()
     if stored(CHECKED).get("date", 0) < time.time() - CHECK_SECONDS:
         integrity.check()
     known = state()
+    known["damaged_nodes"] = [node for node in take.hosts() if node in known["damaged_nodes"]]
     return known | {"copies": {kind: known["copies"][kind] for kind in copies}}
+
+
+def troubles() -> dict[str, Any]:
+    """Return why the last backup failed, and whether the repository is full."""
+    full = BACKUPS.exists() and ARCHIVE.exists() and retention.full()
+    return {"failure": jobs.status("full").get("error", ""), "full": full}
 
 
 if __name__ == "__main__":
@@ -232,9 +246,11 @@ if __name__ == "__main__":
         try:
             if sys.argv[1] == "check":
                 integrity.check()
-            print(json.dumps(state()))
+            print(json.dumps(state() | troubles()))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
+    elif sys.argv[1:2] == ["rebuilt"]:
+        replace(PAGES, json.dumps({k: v for k, v in stored(PAGES).items() if k != sys.argv[2]}))
     elif sys.argv[1:2] == ["drilled"]:
         drilled(float(sys.argv[2]), float(sys.argv[3]), sys.argv[4:])
     else:

@@ -26,6 +26,7 @@ from typing import Any
 import restore_command
 from archives import PGBACKREST, copied, processes, replace
 from restore_command import END, FAILED, OUTAGE, PLAN, OutageError
+from timelines import MOST_SKIPPED
 from wal_index import SEGMENT_BYTES, number
 
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
@@ -124,6 +125,10 @@ class Restore:
         for path in (done, self.folder / END, self.data / "postmaster.pid"):
             path.unlink(missing_ok=True)
         restore_command.patiently(self._copy)
+        # PostgreSQL takes the first number without a history file for its new timeline.
+        taken = range(self.plan.get("last_timeline", 0) + 1, self.plan.get("free", 0))
+        for timeline in taken[:MOST_SKIPPED]:
+            (self.data / f"pg_wal/{timeline:08X}.history").touch()
         replace(done, json.dumps(self.plan))
 
     def _copy(self) -> None:

@@ -11,17 +11,19 @@ import subprocess
 import sys
 import tempfile
 import time
-from datetime import datetime
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import archives
 import integrity
+import timelines
 import wal_index
 from restore import RestoreError
+from timelines import Branch, Choice, Tree
 
-# Of a history file: a timeline, and where the next one left it.
-FORK = re.compile(r"^(\d+)\t([0-9A-F]+/[0-9A-F]+)", re.MULTILINE)
 COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
 # How far before a gap the last commit is sought.
 SOUGHT_SEGMENTS = 64
@@ -29,84 +31,150 @@ SOUGHT_SEGMENTS = 64
 IN_FLIGHT_SECONDS = 20
 
 
-def lsn(text: str) -> int:
-    """Return a position in the WAL as a number."""
-    high, low = text.split("/")
-    return int(high, 16) << 32 | int(low, 16)
-
-
-def plan(known: dict[str, Any], target: float | None, *, fallback: bool = True) -> dict[str, Any]:
+def plan(
+    known: dict[str, Any],
+    target: float | None,
+    *,
+    fallback: bool = True,
+    leader: int = 0,
+    timeline: int = 0,
+) -> dict[str, Any]:
     """Return the plan for a moment, or for all that is archived by now.
 
     With ``fallback``, an older backup replaces a damaged one. RestoreError without any.
+    ``leader`` is the living primary's timeline; ``timeline``, the one that the operator chose.
     """
     before = [b for b in known["backups"] if target is None or b["stop"] <= target]
     if not before:
         raise RestoreError("aucune sauvegarde : « invoke backup » en prend une")
-    for timeline, last in _ends(before[-1], target):  # noqa: B007  # the last pair is kept
-        # Without its history, a timeline is out of reach; the moments before it are not.
-        if (usable := _leading_to(before, timeline)) or target is None:
+    version = before[-1]["database"]
+    tree = archives.trees((b["database"], b["wal"], b["stop"]) for b in known["backups"])[version]
+    choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
+    branch = choice.branch
+    # Without its history, a timeline is out of reach; the moments before it are not.
+    while not (usable := _on(branch, before)) and target is not None and not branch.ends:
+        if not (earlier := tree.before(branch.tip)).timelines:
             break
+        branch = timelines.choose(earlier).branch
     # Its end is known to the second only: within that second it may not be consistent yet.
     if target is not None and usable[1:] and 0 < target - usable[-1]["stop"] < 1:
         usable.pop()
-    skipped = []
-    for backup in reversed(usable if fallback else usable[-1:]):
+    found = _best(usable if fallback else usable[-1:], partial(_from, known, tree, branch, target))
+    if not found:
+        raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
+    return found | {"target": target, "branch": branch.tip, "free": choice.free}
+
+
+def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:
+    """Return the branch to follow; RestoreError when only the operator can tell."""
+
+    def listed(numbers: Iterable[int]) -> str:
+        dates = ((one, datetime.fromtimestamp(tree.until(one), UTC)) for one in sorted(numbers))
+        return ", ".join(f"{n} (dernier WAL le {at:%d/%m/%Y %H:%M:%S} UTC)" for n, at in dates)
+
+    if timeline and timeline not in tree.timelines:
+        raise RestoreError(f"pas de timeline {timeline} au dépôt, qui a {listed(tree.timelines)}")
+    found = timelines.choose_at(tree, None if timeline else target, timeline or leader)
+    if found.rivals:
+        raise RestoreError(
+            "plusieurs timelines ont continué en même temps, et rien ne dit laquelle était celle "
+            f"du cluster : {listed(found.rivals)}. Choisissez par « invoke restore --timeline N »"
+        )
+    return found
+
+
+def _on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the backups of the last one's version that lie on a branch."""
+    return [
+        backup
+        for backup in backups
+        if backup["database"] == backups[-1]["database"]
+        and branch.holds(int(backup["wal"][:8], 16), timelines.lsn(backup["lsn"]))
+    ]
+
+
+def _best(
+    backups: list[dict[str, Any]], start: Callable[[dict[str, Any]], dict[str, Any]]
+) -> dict[str, Any]:
+    """Return the plan from the latest sound backup; else from one with damaged pages."""
+    skipped: list[str] = []
+    last_resort: dict[str, Any] = {}
+    for backup in reversed(backups):
         lacking = filter(None, map(integrity.missing, [*backup["needs"], backup["label"]]))
         if reason := backup["damage"] or next(lacking, None):
             skipped.append(f"la sauvegarde {backup['label']} est abîmée ({reason})")
-            continue
-        _refuse_gap(known["gaps"], backup, timeline, target)
-        if target is not None and target <= (known["archived"] or 0):
-            end = wal_index.name(timeline, last)
-            reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
-            _refuse_past(backup, timeline, last, target, reason)
-        consistent = wal_index.number(backup["wal"])
-        return {
-            **{name: backup[name] for name in ("label", "stop", "size", "version")},
-            "target": target,
-            "timeline": "current" if int(backup["wal"][:8], 16) == timeline else str(timeline),
-            "consistent": consistent,
-            "last": max(last, consistent),
-            "skipped": skipped,
-        }
-    raise RestoreError(" ; ".join(skipped) or f"aucune sauvegarde ne mène à la timeline {timeline}")
+        elif backup["error"]:
+            last_resort = last_resort or start(backup) | {"skipped": [*skipped]}
+            skipped.append(f"la sauvegarde {backup['label']} a des pages abîmées")
+        else:
+            try:
+                return start(backup) | {"skipped": skipped}
+            except RestoreError:
+                if not last_resort:
+                    raise
+                break
+    if skipped and not last_resort:
+        raise RestoreError(" ; ".join(skipped))
+    return last_resort
+
+
+def _from(
+    known: dict[str, Any], tree: Tree, branch: Branch, target: float | None, backup: dict[str, Any]
+) -> dict[str, Any]:
+    """Return the replay from one backup; RestoreError when it would not reach the target."""
+    own, consistent = int(backup["wal"][:8], 16), wal_index.number(backup["wal"])
+    archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
+    last, timeline = max([(consistent, own), *archived])
+    restored = timelines.restores(tree, branch.tip).items()
+    # Otherwise a gap may be in what a restore gave up: the replay decides.
+    if not any(branch.holds(began, 0) and at > backup["stop"] for began, at in restored):
+        _refuse_gap(known["gaps"], backup, branch, target)
+    if target is not None and target <= (known["archived"] or 0):
+        end = wal_index.name(timeline, last)
+        reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
+        _refuse_past(backup, branch, last, target, reason)
+    return {
+        **{name: backup[name] for name in ("label", "stop", "size", "version")},
+        "damaged_pages": backup["error"],
+        "timeline": "current" if own == timeline else str(timeline),
+        "last_timeline": timeline,
+        "consistent": consistent,
+        "last": last,
+    }
 
 
 def _refuse_gap(
-    gaps: list[dict[str, Any]], backup: dict[str, Any], timeline: int, target: float | None
+    gaps: list[dict[str, Any]], backup: dict[str, Any], branch: Branch, target: float | None
 ) -> None:
     """Raise RestoreError, before hours of work, for a gap between a backup and the target."""
     epoch = backup["last"] // archives.RETURN
     ahead = (g for g in gaps if g["segment"] and g["next"] > backup["last"] + 1)
     gap = next((g for g in ahead if g["last"] // archives.RETURN == epoch), None)
-    if gap is None or int(gap["segment"][:8], 16) > timeline:
+    if gap is None or int(gap["segment"][:8], 16) > branch.tip:
         return
-    if any(began == timeline and at > backup["stop"] for at, began, _ in archives.returns()):
-        return  # the gap may be in what a restore gave up: the replay decides
     if time.time() - gap["until"] < IN_FLIGHT_SECONDS:
         return
     reason = f"le segment de WAL {gap['segment']} manque au dépôt, ou est illisible"
-    _refuse_past(backup, timeline, gap["last"] % archives.RETURN, target, reason)
+    _refuse_past(backup, branch, gap["last"] % archives.RETURN, target, reason)
 
 
 def _refuse_past(
-    backup: dict[str, Any], timeline: int, last: int, target: float | None, reason: str
+    backup: dict[str, Any], branch: Branch, last: int, target: float | None, reason: str
 ) -> None:
     """Raise RestoreError when the target is past the last commit up to a segment."""
     segments = range(last, wal_index.number(backup["wal"]), -1)
-    commits = (_last_commit(backup, timeline, one) for one in segments[:SOUGHT_SEGMENTS])
+    commits = (_last_commit(backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
     commit = next(filter(None, commits), 0)
     reached = max(commit, backup["stop"])
     if (commit or len(segments) <= SOUGHT_SEGMENTS) and (target is None or target > reached):
         raise RestoreError(reason, reached)
 
 
-def _last_commit(backup: dict[str, Any], timeline: int, segment: int) -> float | None:
+def _last_commit(backup: dict[str, Any], branch: Branch, segment: int) -> float | None:
     """Return when the last transaction of a segment was committed."""
     folder = archives.ARCHIVE / f"{backup['version']}-{backup['database']}"
-    names = (wal_index.name(line, segment) for line in range(timeline, 0, -1))
-    file = next((f for name in names for f in folder.glob(f"{name[:16]}/{name}-*.zst")), None)
+    name = wal_index.name(branch.timeline_of(segment), segment)
+    file = next(folder.glob(f"{name[:16]}/{name}-*.zst"), None)
     if file is None:
         return None
     get = [*archives.PGBACKREST, "repo-get", str(file.relative_to(archives.ARCHIVE.parents[1]))]
@@ -120,46 +188,10 @@ def _last_commit(backup: dict[str, Any], timeline: int, segment: int) -> float |
     return datetime.fromisoformat(f"{found[-1]}Z").timestamp() if found else None
 
 
-def _ends(backup: dict[str, Any], target: float | None) -> list[tuple[int, int]]:
-    """Return the timelines to follow from a backup's time on, the latest first, and their ends.
-
-    What a later restore of the cluster gave up is on the timelines before the one that it began.
-    """
-    later = (
-        began
-        for at, began, version in archives.returns()
-        if target is not None and at >= target and version == backup["database"]
-    )
-    limit = min(later, default=float("inf"))
-    archived = (
-        (one.timeline, one.last)
-        for one in wal_index.ranges(archives.ARCHIVE)
-        if one.version == backup["database"] and one.timeline < limit
-    )
-    own = (int(backup["wal"][:8], 16), wal_index.number(backup["wal"]))
-    return [*reversed(dict(sorted([own, *archived])).items())]
-
-
-def _leading_to(backups: list[dict[str, Any]], timeline: int) -> list[dict[str, Any]]:
-    """Return the backups of the last one's version that ended before the timeline left theirs."""
-    last = backups[-1]
-    history = archives.history(f"{last['version']}-{last['database']}/{timeline:08X}.history")
-    forks = {int(parent): lsn(at) for parent, at in FORK.findall(history or "")}
-    return [
-        backup
-        for backup in backups
-        if backup["database"] == last["database"]
-        and (
-            (own := int(backup["wal"][:8], 16)) == timeline
-            or lsn(backup["lsn"]) <= forks.get(own, 0)
-        )
-    ]
-
-
 def main(options: dict[str, Any]) -> None:
     """Print the state, with the plan or why there is none."""
     try:
-        known = archives.state()
+        known = archives.state(options.get("timeline") or options.get("leader", 0))
     except OSError as error:
         sys.exit(str(error))
     try:

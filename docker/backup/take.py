@@ -4,18 +4,32 @@ from __future__ import annotations
 
 import configparser
 import contextlib
+import json
 import os
 import re
 import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import integrity
+import retention
 import wal_index
-from archives import ARCHIVE, CONFIGURATION, PGBACKREST, copied, processes, state, transferred
+from archives import (
+    ARCHIVE,
+    CONFIGURATION,
+    PAGES,
+    PGBACKREST,
+    copied,
+    processes,
+    replace,
+    state,
+    stored,
+    transferred,
+)
 
 LOOK_SECONDS = 1
 # Between two attempts: time for a failover.
@@ -26,43 +40,87 @@ STALLED_SECONDS = 120
 # Fewer bytes than this are keep-alives.
 ACTIVITY_BYTES = 16 * 1024
 # The wait for WAL is bounded here, by its progress.
-OPTIONS = ("--log-level-console=info", "--archive-timeout=86400")
+OPTIONS = ("--log-level-console=info", "--archive-timeout=86400", "--no-expire-auto")
 STEP = re.compile(r" INFO: (.*)")
 SEGMENT = re.compile(r"[0-9A-F]{24}$")
+BAD_PAGE = re.compile(r"(?:checksums? found|misalignment) in file (\w+):\S*?/pgdata/([^\s:]+)")
+DENIED = re.compile(r"on '(\w+)': unable to [^']*'[^']*/pgdata/([^']+)'.*Permission denied")
+# What is read on a replica; all else, always on the primary.
+RELATION = re.compile(r"(base/\d+|global)/\d[\w.]*")
 
 
 class AttemptError(OSError):
     """This attempt failed; another node may do better."""
 
 
-def sources() -> list[list[str]]:
-    """Return the options of each attempt: pgBackRest reads the first replica that it finds."""
+def hosts() -> list[str]:
+    """Return the PostgreSQL nodes, the nearest first."""
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(CONFIGURATION)
-    hosts = [value for key, value in settings["main"].items() if re.fullmatch(r"pg\d+-host", key)]
-    others = [f"--pg{index}-host={host}" for index, host in enumerate(reversed(hosts), 1)]
-    return [[], others, ["--backup-standby=n"]]
+    return [value for key, value in settings["main"].items() if re.fullmatch(r"pg\d+-host", key)]
+
+
+def sources() -> Iterator[list[str]]:
+    """Yield the options of each attempt: pgBackRest reads the first replica that it finds."""
+    for nodes in (hosts(), hosts()[::-1]):
+        ordered = sorted(nodes, key=stored(PAGES).__contains__)
+        yield [f"--pg{index}-host={host}" for index, host in enumerate(ordered, 1)]
+    yield ["--backup-standby=n"]
 
 
 def backup(kind: str, tell: Callable[..., None]) -> None:
-    """Take a backup; a full one if it would depend on a damaged one."""
-    integrity.check()
-    if any(last["damage"] for last in state()["backups"][-1:]):
-        kind = "full"
-    *first, last = ([f"--type={kind}", *options] for options in sources())
-    for options in first:
-        with contextlib.suppress(AttemptError):
-            _attempt(options, tell)
+    """Take a backup; again from another node if it fails, or has damaged pages."""
+    failure: AttemptError | None = None
+    flawed: list[str] = []
+    for options in sources():
+        time.sleep(RETRY_SECONDS if failure else 0)
+        if retention.full():
+            retention.expire()
+        integrity.check()
+        try:
+            log = _attempt([f"--type={_kind(kind)}", *options], tell)
+        except AttemptError as error:
+            failure = error
+            continue
+        failure, taken = None, _judged(log)
+        for label in {*flawed} - {*taken["needs"]}:
+            retention.forget(label)
+        flawed = [taken["label"]]
+        if not (taken["error"] and _sound_nodes()):
             break
-        time.sleep(RETRY_SECONDS)
-    else:
-        _attempt(last, tell)
-    taken = state()["backups"][-1]
+    if failure:
+        raise failure
+    retention.expire()
+
+
+def _judged(log: str) -> dict[str, Any]:
+    """Return the backup just taken, and note on which node it has met damaged pages."""
+    taken: dict[str, Any] = state()["backups"][-1]
     if reason := taken["damage"] or integrity.missing(taken["label"]):
         raise OSError(f"{taken['label']} : {reason}")
+    if damaged := dict(BAD_PAGE.findall(log)):
+        replace(PAGES, json.dumps(stored(PAGES) | damaged))
+    elif not (taken["error"] or _sound_nodes()):  # the table was repaired, or dropped
+        PAGES.unlink()
+    return taken
 
 
-def _attempt(options: list[str], tell: Callable[..., None]) -> None:
+def _sound_nodes() -> set[str]:
+    return {*hosts()} - stored(PAGES).keys()
+
+
+def _kind(wanted: str) -> str:
+    """Return the least kind of backup that depends on no damaged one."""
+    backups = state()["backups"]
+    if not backups or backups[-1]["damage"] or backups[-1]["abandoned"]:
+        return "full"
+    if wanted == "full" or not (backups[-1]["error"] and _sound_nodes()):
+        return wanted
+    return "full" if [b for b in backups if b["type"] == "full"][-1]["error"] else "diff"
+
+
+def _attempt(options: list[str], tell: Callable[..., None]) -> str:
+    """Return pgBackRest's log."""
     argv = [*PGBACKREST, *OPTIONS, processes(), *options, "backup"]
     with tempfile.NamedTemporaryFile() as output:
         log = Path(output.name)
@@ -72,8 +130,14 @@ def _attempt(options: list[str], tell: Callable[..., None]) -> None:
             except BaseException:
                 os.killpg(work.pid, signal.SIGKILL)
                 raise
-        if work.returncode:
-            raise AttemptError(log.read_text(errors="replace"))
+        said = log.read_text(errors="replace")
+    if not work.returncode:
+        return said
+    if not (denied := DENIED.search(said)):
+        raise AttemptError(said)
+    reason = f"{denied[1]} ne peut pas lire {denied[2]} : "
+    reason += "sortez ce fichier de ses données, ou corrigez ses droits"
+    raise AttemptError(reason) if RELATION.fullmatch(denied[2]) else OSError(reason)
 
 
 def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., None]) -> None:

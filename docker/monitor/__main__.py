@@ -12,6 +12,8 @@ from succession.others import FAILURES, Etcd
 from monitor import slots
 from monitor.archive import Archive
 from monitor.health import Health
+from monitor.history import History
+from monitor.locks import Locks
 from monitor.node import Node
 from monitor.probe import Probe
 from monitor.readers import Readers
@@ -42,10 +44,16 @@ def main() -> None:
     """Watch."""
     logging.basicConfig(format="%(asctime)s %(levelname)s: moniteur : %(message)s", level="INFO")
     node, ended = Node(), threading.Event()
-    probe, readers, etcd = Probe(node), Readers(node), node.settings["etcd3"]
-    repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(readers))
+    probe, etcd = Probe(node), node.settings["etcd3"]
+    readers = Readers(node, Locks(probe))
+    repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(probe, readers))
     health = Health(Etcd(etcd).call, probe, readers, repair)
-    jobs = (probe.turn, readers.turn, health.turn, Archive(probe, Etcd(etcd).call).turn)
+    archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
+    jobs = (
+        *(probe.turn, readers.turn, readers.locks.turn, health.turn),
+        lambda: archive.turn(health.keys),
+        lambda: history.turn(health.keys),
+    )
     for turn in (*jobs, lambda: repair.turn(health.keys), lambda: slots.turn(node)):
         threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()
     ended.wait()

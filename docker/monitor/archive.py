@@ -1,127 +1,160 @@
-"""After a promotion: archive the WAL that the former primary sent here, not to the repository."""
+"""The WAL that this node keeps (docker/backup/keep-wal): deleted once archived, else sent."""
 
 from __future__ import annotations
 
-import json
 import logging
 import re
 import subprocess
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
-from succession.keys import read
+import wal_index
+from succession.keys import Keys, encoded
+from timelines import Branch, lsn
+from wal_index import SEGMENT_BYTES
 
-from monitor.node import PGDATA, control_data
-from monitor.probe import Probe
+from monitor import repository
+from monitor.node import PGDATA, Node
 
-PERIOD_SECONDS, RETRY_SECONDS = 2.0, 10.0
-# For so long none of the missing segments must have arrived; the second, while a node returns.
-QUIET_SECONDS, RETURN_SECONDS = 10, 120
-SEGMENT = re.compile(r"[0-9A-F]{24}")
-SEGMENT_BYTES = 16 * 2**20
-
-
-def _pgbackrest(*words: str) -> str:
-    argv = ["pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", "--stanza=main", *words]
-    return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
-
-
-def _ends(timeline: int) -> dict[int, int]:
-    """Return the LSN at which each earlier timeline ends."""
-    history = PGDATA / f"pg_wal/{timeline:08X}.history"
-    rows = re.findall(r"^(\d+)\t(\w+)/(\w+)", history.read_text() if timeline > 1 else "", re.M)
-    return {int(n): (int(high, 16) << 32) + int(low, 16) for n, high, low in rows}
-
-
-def _name(timeline: int, lsn: int) -> str:
-    return f"{timeline:08X}{lsn >> 32:08X}{lsn // SEGMENT_BYTES % 256:08X}"
-
-
-def _whole(timeline: int) -> set[str]:
-    """Return the whole segments of earlier timelines that PostgreSQL is not about to archive."""
-    wal, ends = PGDATA / "pg_wal", _ends(timeline)
-    done = [p.stem for p in wal.glob("archive_status/*.done") if SEGMENT.fullmatch(p.stem)]
-    found = set()
-    for earlier, end in ends.items():
-        found |= {name for name in done if _name(earlier, 0) <= name < _name(earlier, end)}
-        # After a switch record the rest is padding: if that never came, nobody marked the segment.
-        last = _name(earlier, end - 1)
-        unmarked = (wal / last).exists() and not (wal / f"archive_status/{last}.ready").exists()
-        if end % SEGMENT_BYTES == 0 and unmarked:
-            found.add(last)
-    return found
-
-
-def missing(timeline: int) -> list[str]:
-    """Return the whole segments of earlier timelines that are here and not in the repository."""
-    here = _whole(timeline)
-    if not here:
-        return []
-    archive = json.loads(_pgbackrest("info", "--output=json"))[0]["archive"][-1]
-    for folder in {name[:16] for name in here}:
-        listed = _pgbackrest("repo-ls", f"archive/main/{archive['id']}/{folder}")
-        # A push that was killed leaves its temporary file.
-        here -= {line.partition("-")[0] for line in listed.split() if not line.endswith(".tmp")}
-    # Older ones have expired.
-    return sorted(name for name in here if archive["min"] and name > archive["min"])
-
-
-def _queue(name: str) -> None:
-    """Leave a segment to PostgreSQL's archiver: it tries again, and no checkpoint recycles it."""
-    status = PGDATA / "pg_wal/archive_status" / name
-    try:
-        status.with_suffix(".done").rename(status.with_suffix(".ready"))
-    except FileNotFoundError:  # never marked; or just recycled, and the archiver drops the mark
-        status.with_suffix(".ready").touch(0o640)
-
-
-def _timeline() -> int:
-    data = control_data()
-    # The second, until the first checkpoint after the promotion.
-    names = ("Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline")
-    return max(int(data[name]) for name in names)
+KEPT = Path("/var/lib/citadelle/unarchived")
+# A segment, and where its timeline began.
+NAME = re.compile(r"[0-9A-F]{24}-([0-9A-F]+_[0-9A-F]+)?")
+PERIOD_SECONDS, STANDBY_SECONDS = 2.0, 10.0
+# For so long none of the missing segments must have arrived: while a node is absent, while one may
+# still be a primary (beyond pgBackRest's protocol-timeout), and for what the primary has skipped.
+ABSENT_SECONDS, FORMER_SECONDS, SKIPPED_SECONDS = 10, 25, 120
+LOCK_SECONDS, WORKERS = 60, 4
 
 
 class Archive:
     """Run in a thread of its own: the repository may be away.
 
-    The former primary goes first: two who push one segment at once write to the same file.
+    One node at a time sends a segment: two who push it at once write to the same file.
     """
 
-    def __init__(self, probe: Probe, call: Callable[..., Any]) -> None:
-        self.probe, self.call, self._done = probe, call, False
-        self._missing: list[str] = []
-        self._changed = 0.0
+    def __init__(self, node: Node, call: Callable[..., Any]) -> None:
+        self.node, self.call = node, call
+        self._since: dict[bool, tuple[list[Path], float]] = {}
+        self._newest, self._timeline, self._due = "", 0, 0.0
 
-    def turn(self) -> float:
-        """Work until none is missing since the promotion; return the seconds to the next look."""
-        if not self.probe.served:
-            self._done, self._missing = False, []
-        elif not self._done and self.probe.node.archives:
-            try:
-                self._complete()
-            except (subprocess.CalledProcessError, LookupError) as error:
-                logging.info("WAL de l'ancien primaire : le dépôt ne répond pas (%r)", error)
-                self._missing = []
-                return RETRY_SECONDS
+    def turn(self, keys: Keys) -> float:
+        """Look once; return the seconds until the next look."""
+        branch, leads = self._branch(keys), keys.primary == self.node.name
+        if branch and leads and branch.tip != self._timeline:
+            _mark_last(branch)
+            self._timeline = branch.tip
+        files = sorted(path for path in KEPT.glob("*") if NAME.fullmatch(path.name))
+        if files and self.node.archives and (leads or time.monotonic() >= self._due):
+            self._due = time.monotonic() + STANDBY_SECONDS
+            # Time without the repository does not count.
+            since, self._since = self._since, {}
+            missing = self._missing(files)
+            if branch and (late := self._late(_own(missing, branch), branch, keys, since)):
+                self._send(late, keys)
         return PERIOD_SECONDS
 
-    def _complete(self) -> None:
-        names = missing(_timeline())
-        if names != self._missing:
-            self._missing, self._changed = names, time.monotonic()
-        self._done, quiet = not names, time.monotonic() - self._changed
-        for name in names:
-            if quiet < (RETURN_SECONDS if self._returning() else QUIET_SECONDS):
-                return
-            _queue(name)
-            logging.info("segment %s à archiver à la place de l'ancien primaire", name)
+    def _branch(self, keys: Keys) -> Branch | None:
+        """Return the primary's, if this node is on it."""
+        own, primary = (keys.json(f"members/{name}") for name in (self.node.name, keys.primary))
+        follows = keys.primary == self.node.name or own.get("replication_state") == "streaming"
+        timeline = primary.get("timeline") if primary.get("role") == "primary" else None
+        same = timeline and follows and own.get("timeline") == timeline
+        return repository.local_branch(int(own["timeline"])) if same else None
 
-    def _returning(self) -> bool:
-        """Tell whether another node stops or recovers: it then archives what it has."""
-        node = self.probe.node
-        return any(
-            name != node.name and (row.get("role"), row.get("state")) != ("replica", "running")
-            for name, row in read(self.call, node.prefix).below("members/").items()
-        )
+    def _missing(self, files: list[Path]) -> list[Path]:
+        """Delete those that the repository has, or has expired; return the others."""
+        archived = repository.archived()
+        folders = {path.name[:16] for path in files}
+        there = {name.partition("-")[0] for one in folders for name in archived.names(one)}
+        for path in files:
+            if path.name[:24] in there or path.name < archived.oldest:
+                self._newest = path.name
+                path.unlink(missing_ok=True)
+        return [path for path in files if path.exists()]
+
+    def _late(
+        self,
+        missing: list[Path],
+        branch: Branch,
+        keys: Keys,
+        since: dict[bool, tuple[list[Path], float]],
+    ) -> list[Path]:
+        """Return those that no primary is sending."""
+        tip, now, late = f"{branch.tip:08X}", time.monotonic(), []
+        passed = self._newest if self._newest.startswith(tip) else ""
+        for earlier, seconds in ((True, self._patience(keys)), (False, SKIPPED_SECONDS)):
+            group = [p for p in missing if (p.name < tip if earlier else tip < p.name < passed)]
+            before, changed = since.get(earlier, ([], now))
+            changed = changed if before and {*before} <= {*group} else now
+            self._since[earlier] = group, changed
+            late += [path for path in group if path in before and now - changed >= seconds]
+        return late
+
+    def _patience(self, keys: Keys) -> float:
+        members = keys.below("members/")
+        if any(row.get("role") != "replica" for n, row in members.items() if n != keys.primary):
+            return FORMER_SECONDS
+        return ABSENT_SECONDS
+
+    def _send(self, files: list[Path], keys: Keys) -> None:
+        lease = {"ID": self.call("/lease/grant", {"TTL": LOCK_SECONDS})["ID"]}
+        lock = {
+            "key": keys.key("archiving"),
+            "value": encoded(self.node.name),
+            "lease": lease["ID"],
+        }
+        absent = Keys(keys.prefix, []).unchanged("archiving")
+        try:
+            taken = self.call("/kv/txn", {"compare": absent, "success": [{"request_put": lock}]})
+            files = self._missing(files) if taken.get("succeeded") else []
+            with ThreadPoolExecutor(WORKERS) as pool:
+                while files and self.call("/lease/keepalive", lease)["result"].get("TTL"):
+                    [*pool.map(_push, {p.name[:24]: p for p in files[:WORKERS]}.values())]
+                    del files[:WORKERS]
+        finally:
+            self.call("/lease/revoke", lease)
+
+
+def _own(files: Iterable[Path], branch: Branch) -> list[Path]:
+    """Delete those of another branch, whose names may be ours one day; return the others."""
+    found = []
+    for path in files:
+        began, start = path.name[25:].replace("_", "/"), branch.start(int(path.name[:8], 16))
+        if start is not None and (not began or lsn(began) == start):
+            found.append(path)
+        # etcd may not know yet of a promotion that PostgreSQL has followed.
+        elif time.time() > path.stat().st_ctime + FORMER_SECONDS:
+            logging.info("segment %s supprimé : sa timeline est abandonnée", path.name[:24])
+            path.unlink()
+    return found
+
+
+def _push(path: Path) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        segment = Path(folder, path.name[:24])
+        read = subprocess.run(["zstd", "-dcfq", path], capture_output=True, check=False)
+        try:
+            if read.returncode < 0:
+                raise OSError("zstd a été tué")
+            if read.returncode or len(read.stdout) != SEGMENT_BYTES:
+                raise repository.RefusedError("sa copie est abîmée")
+            segment.write_bytes(read.stdout)
+            repository.push(segment)
+            logging.info("segment %s archivé à la place de son primaire", segment.name)
+        except repository.RefusedError as error:
+            logging.warning("segment %s supprimé sans être archivé : %s", segment.name, error)
+    path.unlink(missing_ok=True)
+
+
+def _mark_last(branch: Branch) -> None:
+    """After a switch record the rest is padding: if that never came, nobody marked the segment."""
+    wal = PGDATA / "pg_wal"
+    for timeline, end in branch.ends.items():
+        last = wal_index.name(timeline, end // SEGMENT_BYTES - 1)
+        marked = any(wal.glob(f"archive_status/{last}.*"))
+        if end % SEGMENT_BYTES == 0 and (wal / last).exists() and not marked:
+            (wal / f"archive_status/{last}.ready").touch(0o640)

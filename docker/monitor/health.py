@@ -42,6 +42,9 @@ class Health:
         now = {
             "stalled": self._stalled(),
             "checksum_failures": self.probe.checksum_failures,
+            "refused": self.probe.refused,
+            "locked": self.readers.locks.holder(),
+            "cancelled": self.readers.locks.cancelled(),
             "repair": self.repair.doing,
             "repair_blocked": self.repair.blocked,
         }
@@ -66,6 +69,8 @@ class Health:
         if passes != self._passes or not (leads or self._said.get("stalled")):
             self._failing = 0.0
             return ""
+        if self.readers.locks.holder():  # the sessions that are open still commit
+            self._failing = 0.0
         # In turns: time that the whole pod was frozen for does not count.
         self._failing += PERIOD_SECONDS
         patience = self.keys.long_patience * (1 if running else STOPPING) + PROBE_SECONDS

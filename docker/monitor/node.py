@@ -25,6 +25,15 @@ OPTIONS = (
     " -c log_disconnections=off -c pgaudit.log=ddl,role"
 )
 ANSWER_SECONDS = 10
+READ_FILES = r"""
+WITH RECURSIVE files (path, folder) AS (
+    SELECT '.', true
+    UNION ALL
+    SELECT entry, (pg_stat_file(entry, true)).isdir
+    FROM (SELECT path || '/' || pg_ls_dir(path, true, false) AS entry FROM files WHERE folder) AS e
+    WHERE %s OR entry !~ '^\./base/\d+/\d')
+SELECT count(pg_read_binary_file(path, 0, 0, true)) FROM files WHERE NOT folder
+"""
 
 
 class Node:
@@ -35,7 +44,7 @@ class Node:
         self.name: str = self.settings["name"]
         self.prefix = f"{self.settings['namespace']}{self.settings['scope']}/"
         postgresql, ctl = self.settings["postgresql"], self.settings["ctl"]
-        self.archives: bool = postgresql["parameters"]["archive_mode"] == "on"
+        self.archives: bool = postgresql["parameters"]["archive_mode"] != "off"
         self._port = postgresql["listen"].rpartition(":")[2]
         self._accounts = postgresql["authentication"]
         self._files = ctl["cacert"], ctl["certfile"], ctl["keyfile"]
@@ -54,22 +63,40 @@ class Node:
             row_factory=dict_row,
         )
 
-    def identify(self, primary: str) -> DictRow:
-        """Return the primary's IDENTIFY_SYSTEM, over the connection that a copy would take."""
-        account = dict(self._accounts["replication"])
-        with Connection.connect(
+    def remote(self, primary: str, role: str, **options: Any) -> Connection:  # noqa: ANN401  # libpq's
+        """Log in to the primary as Patroni does for a ``replication`` or a ``rewind``."""
+        account = dict(self._accounts[role])
+        return Connection.connect(
             host=primary,
             port=self._port,
             user=account.pop("username"),
-            replication="true",
             client_encoding="utf8",
             connect_timeout=ANSWER_SECONDS,
             tcp_user_timeout=1000 * ANSWER_SECONDS,
             autocommit=True,
             row_factory=dict_row,
             **account,
-        ) as connection:
-            return connection.execute("IDENTIFY_SYSTEM").fetchall()[0]
+            **options,
+        )
+
+    def identify(self, primary: str) -> DictRow:
+        """Return the primary's IDENTIFY_SYSTEM and its ``history``, by a copy's connection."""
+        with self.remote(primary, "replication", replication="true") as connection:
+            found = connection.execute("IDENTIFY_SYSTEM").fetchall()[0] | {"history": ""}
+            if (timeline := int(found["timeline"])) > 1:
+                file = connection.execute(f"TIMELINE_HISTORY {timeline}".encode()).fetchall()[0]
+                found["history"] = file["content"]
+        return found
+
+    def unreadable(self, primary: str, *, relations: bool) -> str:
+        """Return the primary's error for a file that would end a copy or a rewind halfway."""
+        with self.remote(primary, "rewind", dbname="postgres") as connection:
+            try:
+                connection.execute("SET statement_timeout = 0; SET jit = off")
+                connection.execute(READ_FILES, [relations])
+            except psycopg.errors.InsufficientPrivilege as error:
+                return str(error.diag.message_primary)
+        return ""
 
     def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
         """Return the status of a GET to Patroni, or of an ``order``."""

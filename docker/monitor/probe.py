@@ -20,6 +20,13 @@ PERIOD_SECONDS = 2.0
 LOGIN_SECONDS = 1800
 # Refusals of a server that is full: the standby would soon be as full.
 BUSY = re.compile("too many clients|connection slots|out of (shared )?memory")
+# Refusals that speak of the data, not of the settings or of the load.
+DAMAGE = re.compile(
+    r"(?:FATAL|PANIC): +(?!.*Too many open files)(.*(?:could not (?:read|open|find|access status)"
+    r"|invalid (?:page|data)|incorrect checksum|corrupt|cache lookup|zero page|not a btree"
+    r"|not a valid data directory|catalog is missing|does not exist).*)"
+)
+REFUSALS = 3
 # With the patience that follows, well beyond wal_sender_timeout (patroni.yml): by then a working
 # walsender has dropped a silent standby.
 WALSENDER_SECONDS = 3
@@ -43,6 +50,9 @@ class Probe:
         self.node, self.step = node, ""
         self.passes = self.checksum_failures = 0
         self.served = False  # as a primary, at the last pass
+        self.passed = time.monotonic()
+        # PostgreSQL's error, once it has refused several sessions in a row for its data.
+        self.refused, self._refusals = "", 0
         self._last: DictRow = {}
         self._replied = time.monotonic()
         self._file: IO[bytes] | None = None
@@ -52,8 +62,14 @@ class Probe:
         try:
             self._try()
         except (OSError, http.client.HTTPException, psycopg.Error) as error:
+            if damage := DAMAGE.search(str(error)):
+                self._refusals += 1
+                self.refused = damage[1][:200] if self._refusals >= REFUSALS else ""
+            elif "the database system is" in str(error):  # it starts again, maybe on other data
+                self.refused = ""
             if not BUSY.search(str(error)):
                 return PERIOD_SECONDS
+        self.refused, self._refusals, self.passed = "", 0, time.monotonic()
         self.passes += 1
         PROBE_PASSED.touch()
         return PERIOD_SECONDS

@@ -12,6 +12,7 @@ import psycopg
 from psycopg.rows import DictRow
 from succession.others import WAL_RECEIVED, touched_within
 
+from monitor.locks import Locks
 from monitor.node import PGDATA, Connection, Node
 
 PERIOD_SECONDS, IDLE_SECONDS = 0.25, 2.0
@@ -46,8 +47,8 @@ WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_r
 class Readers:
     """Run in a thread of its own; ``synchronous`` is told to it."""
 
-    def __init__(self, node: Node) -> None:
-        self.node, self.synchronous = node, False
+    def __init__(self, node: Node, locks: Locks) -> None:
+        self.node, self.locks, self.synchronous = node, locks, False
         self._connection: Connection | None = None
         self._replay: DictRow = {}
         self._seen = self._advanced = 0.0
@@ -70,6 +71,8 @@ class Readers:
 
     def _look(self, connection: Connection) -> None:
         row = connection.execute(REPLAY).fetchone() or {}
+        if not row:
+            self.locks.relieve(connection)
         if row.get("received") not in (None, self._replay.get("received")):
             WAL_RECEIVED.touch()
         if row.get("replayed") != self._replay.get("replayed"):

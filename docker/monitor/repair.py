@@ -49,6 +49,8 @@ class Repair:
             self._stuck, self.blocked = 0.0, "sa copie échoue (voir son journal)" if fails else ""
         else:
             self._stuck += PERIOD_SECONDS
+            if self.replica.refuses():
+                self.replica.resign()
             if self._advances():
                 self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
@@ -105,15 +107,26 @@ class Repair:
     def _copy(self, keys: Keys, step: str) -> str:
         made = keys.json(f"copies/{self.name}").get("times", [])
         made = [moment for moment in made if moment > time.time() - DAY_SECONDS]
+        if len(made) >= COPIES_A_DAY:
+            return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
+        if reason := self._worth_keeping(keys):
+            return reason
+        if _copying(keys) or not self._claim(keys, [*made, time.time()]):
+            return "un autre nœud se recopie d'abord"
+        copied = self.replica.copy(keys.primary, delta=step == DELTA)
+        return "" if copied else "Patroni refuse de le recopier"
+
+    def _worth_keeping(self, keys: Keys) -> str:
+        """Return why its data must stay: no evidence against them, or no sound source."""
+        if not self.replica.broken():
+            return "rien ne montre que ses données sont en cause (voir son journal)"
         if self.name in keys.heirs:
+            self.replica.resign()
             return "il est encore le réplica synchrone"
         if keys.json(f"health/{keys.primary}").get("checksum_failures"):
             return f"{keys.primary} a des pages abîmées, peut-être intactes ici"
-        if len(made) >= COPIES_A_DAY:
-            return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
-        if _copying(keys) or not self._claim(keys, [*made, time.time()]):
-            return "un autre nœud se recopie d'abord"
-        return "" if self.replica.copy(delta=step == DELTA) else "Patroni refuse de le recopier"
+        error = self.replica.unreadable(keys.primary)
+        return error and f"{keys.primary} ne se laisse pas copier ({error})"
 
     def _claim(self, keys: Keys, times: list[float]) -> bool:
         """Take the turn and count the copy, unless another has it or the roles have changed."""

@@ -15,13 +15,20 @@ import psutil
 import psycopg
 from psycopg.rows import DictRow
 from succession.others import touched_within
+from timelines import Branch, forks, lsn
 
+from monitor import repository
 from monitor.node import PGDATA, Node, control_data
+from monitor.probe import Probe
 from monitor.readers import Readers
 
 # Read by the scripts `fetch-wal` and `delta-restore`.
 FETCH, DELTA, COPIES = (Path("/run/patroni", name) for name in ("fetch-wal", "delta", "copies"))
 FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
+# Read by docker/patroni/promotion.py.
+NOSYNC = Path("/run/patroni/nosync")
+# Mounted when machines.yml gives the WAL a disk.
+WAL_DISK = Path("/var/lib/wal")
 # From then on `delta-restore` waits before each.
 MOST_COPIES = 3
 # A repository that is away is waited for as long as a copy would take.
@@ -31,11 +38,8 @@ PARTIAL_BYTES = 16 * 2**20
 # A program that fails as it starts is no work in progress.
 WORK_SECONDS = 5
 FREE_BYTES = 2**30
-
-
-def _position(text: str) -> int:
-    high, _, low = text.partition("/")
-    return int(high, 16) << 32 | int(low, 16)
+# Longer than a walreceiver that fails lasts.
+STREAM_SECONDS = 15
 
 
 def unique_data(local: dict[str, str], primary: DictRow) -> str:
@@ -52,8 +56,8 @@ def unique_data(local: dict[str, str], primary: DictRow) -> str:
         ("Latest checkpoint's TimeLineID", "Latest checkpoint location"),
         ("Min recovery ending loc's timeline", "Minimum recovery ending location"),
     )
-    end = max((int(local[timeline]), _position(local[position])) for timeline, position in ends)
-    ahead = end > (int(primary["timeline"]), _position(primary["xlogpos"]))
+    end = max((int(local[timeline]), lsn(local[position])) for timeline, position in ends)
+    ahead = end > (int(primary["timeline"]), lsn(primary["xlogpos"]))
     return "ses données sont en avance sur celles du primaire" if ahead else ""
 
 
@@ -62,11 +66,35 @@ def _processes() -> Iterator[tuple[psutil.Process, str]]:
         yield process, " ".join(process.info["cmdline"] or ()).strip()
 
 
+def _streams() -> bool:
+    """Tell, without a session, whether a walreceiver lasts and no process is frozen."""
+    found = [(p.info, title) for p, title in _processes() if p.info["name"].startswith("postgres")]
+    return all(info["status"] != psutil.STATUS_STOPPED for info, _ in found) and any(
+        title.split()[2:4] in (["walreceiver"], ["walreceiver", "streaming"])
+        and time.time() > info["create_time"] + STREAM_SECONDS
+        for info, title in found
+    )
+
+
+def _disk_problem() -> str:
+    """Return what keeps a disk of this node from being written, in French."""
+    for folder, name in ((PGDATA, "son disque"), (WAL_DISK, "son disque de WAL")):
+        if folder == PGDATA or folder.exists():
+            try:
+                with tempfile.TemporaryFile(dir=folder):
+                    usage = shutil.disk_usage(folder)
+            except OSError as error:
+                return f"{name} n'écrit plus ({error.strerror})"
+            if usage.free < min(FREE_BYTES, usage.total / 4):
+                return f"{name} est plein"
+    return ""
+
+
 class Replica:
     """The local PostgreSQL, whatever its state."""
 
-    def __init__(self, readers: Readers) -> None:
-        self.readers, self.archives = readers, readers.node.archives
+    def __init__(self, probe: Probe, readers: Readers) -> None:
+        self.probe, self.readers, self.archives = probe, readers, readers.node.archives
         self._last: DictRow = {}
         self._followed = time.monotonic()
 
@@ -74,6 +102,11 @@ class Replica:
         """Tell whether it streams and replays; a walreceiver that fails lasts no two looks."""
         last, now = self._last, self.readers.replay
         self._last = now
+        if self.refuses():
+            return False
+        if not now:
+            # Without a session: it waits for a transaction of the primary to end, or for a lock.
+            return _streams()
         if now.get("paused"):  # by the superuser
             return True
         if not now.get("receiver") or now["receiver"] != last.get("receiver"):
@@ -84,18 +117,35 @@ class Replica:
         waits = now["backlog"] <= PARTIAL_BYTES or now["held"]
         return bool(waits or now["replayed"] != last["replayed"])
 
+    def refuses(self) -> bool:
+        """Tell whether its data keep it from opening a session."""
+        return bool(self.probe.refused)
+
+    def broken(self) -> bool:
+        """Tell whether more than silence speaks against its data: a refusal, or no stream."""
+        return self.refuses() or not _streams()
+
+    def resign(self) -> None:
+        """Have the primary choose another synchronous standby, until this one is repaired."""
+        NOSYNC.touch()
+
     def activity(self) -> tuple[set[str], set[int]]:
         """Return marks, of which a new one is progress; and the processes at long work."""
         marks, workers = {str(self._last.get("replayed"))}, set()
         for process, title in _processes():
             # « postgres: NAME: startup », then « recovering SEGMENT » once files are synced.
             startup = title.split()[2:3] == ["startup"] and title.startswith("postgres: ")
-            marks |= {title} if startup or " archive-push " in title else set()
+            marks |= (
+                {title}
+                if startup or ("/pgbackrest-push " in title and "/pgdata/" in title)
+                else set()
+            )
             status = process.info["status"]
             active = status in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
             works = startup and (title.endswith("startup") or (active and "recovering" in title))
             works |= process.info["name"] == "pg_rewind" or "/postgres --single " in title
             works |= "checkpointer performing shutdown" in title
+            works |= title.endswith("/disks.py")  # it copies the WAL to its disk
             lasts = time.time() > process.info["create_time"] + WORK_SECONDS
             if works and lasts and status != psutil.STATUS_STOPPED:
                 workers.add(process.pid)
@@ -112,7 +162,7 @@ class Replica:
     def repaired(self) -> None:
         """Forget what was tried."""
         self._followed = time.monotonic()
-        for path in (FETCH, DELTA, COPIES):
+        for path in (FETCH, DELTA, COPIES, NOSYNC):
             path.unlink(missing_ok=True)
 
     def copies_fail(self) -> bool:
@@ -127,12 +177,8 @@ class Replica:
             source = Node().identify(primary)
         except psycopg.Error as error:
             return f"il ne joint pas {primary} ({' '.join(str(error).split())[-120:]})"
-        try:
-            with tempfile.TemporaryFile(dir=PGDATA):
-                if shutil.disk_usage(PGDATA).free < FREE_BYTES:
-                    return "son disque est plein"
-        except OSError as error:
-            return f"son disque n'écrit plus ({error.strerror})"
+        if problem := _disk_problem():
+            return problem
         if touched_within(FETCH_FAILED, FAILED_SECONDS):
             size = sum(path.stat().st_size for path in PGDATA.glob("base/[0-9]*/*"))
             if time.monotonic() < self._followed + size / COPY_BYTES_PER_SECOND:
@@ -151,9 +197,19 @@ class Replica:
                 with suppress(psutil.NoSuchProcess):
                     process.kill()
 
-    def copy(self, *, delta: bool) -> bool:
+    def unreadable(self, primary: str) -> str:
+        """Return why a copy of the primary would fail, once the data here are gone."""
+        try:
+            return Node().unreadable(primary, relations=True)
+        except psycopg.Error as error:
+            return " ".join(str(error).split())[-120:]
+
+    def copy(self, primary: str, *, delta: bool) -> bool:
         """Have Patroni replace the data; it refuses on the leader, and without one."""
         if delta:
-            DELTA.touch()
+            with suppress(OSError, psycopg.Error):  # pg_basebackup then
+                source = Node().identify(primary)
+                branch = Branch(int(source["timeline"]), forks(source["history"]))
+                DELTA.write_text(repository.last_backup(branch))
         order = {"force": True, "from_leader": not delta}
         return Node().ask("localhost", "/reinitialize", order) == http.client.OK

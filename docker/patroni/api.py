@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from pathlib import Path
 
 import patroni.logical
+import patroni.promotion
+import patroni.rejoin
 import patroni.shutdown  # noqa: F401  # ours, which only the daemon needs
 from patroni.api_patroni import RestApiHandler, RestApiServer
 from patroni.postgresql import Postgresql

@@ -57,13 +57,23 @@ def _json(text: str) -> Any:  # noqa: ANN401  # JSON
         return None
 
 
+def taken(nodes: dict[str, dict[str, Any]]) -> int:
+    """Return the highest timeline of a member, or that docker/monitor/history.py has noted."""
+    noted = f"timelines/{nodes.get('initialize', {}).get('value')}"
+    rows = (_json(n["value"]) for k, n in nodes.items() if k == noted or k.startswith("members/"))
+    numbers = (row.get("timeline") for row in rows if isinstance(row, dict))
+    return max((number for number in numbers if isinstance(number, int)), default=0)
+
+
 class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the image alone
     """Patroni's own class, which it finds by this name, with keys that were read with suspicion."""
 
     def __init__(self, config: dict[str, Any], mpp: Any) -> None:  # noqa: ANN401  # Patroni's
         # Without « shared », as in patronictl.yml, the operator sees /config as it is.
         self._members, self._shared = config["members"], config.get("shared")
-        self._warned = None
+        self._warned = self._history = None
+        # The highest number that a node has used, for promotion.py.
+        self.timeline_taken = 0
         super().__init__(config, mpp)
         # Patroni takes any member. The first in its file lives on this machine, if one does: no
         # other machine's death costs it the seconds in which it would be promoted.
@@ -111,6 +121,8 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
         if self._shared and f"quarantine/{self._name}" in nodes:
             # Before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
             sys.exit(f"{self._name} est en quarantaine : voir « invoke status ».")
+        self.timeline_taken = taken(nodes)
+        self._history = nodes.get("history", {}).get("value")
         kept = {key: node for key, node in nodes.items() if not key.startswith(self._MEMBERS)}
         for name, addresses in self._members.items():
             if node := nodes.get(self._MEMBERS + name):
@@ -119,6 +131,10 @@ class Etcd3(etcd3_patroni.Etcd3):  # type: ignore[misc]  # Patroni is in the ima
         if self._shared and (node := nodes.get(self._CONFIG)):
             kept[self._CONFIG] = node | {"value": json.dumps(self._believed(node))}
         return super()._cluster_from_nodes(kept)
+
+    def set_history_value(self, value: str) -> bool:
+        """Write only a change: after a skipped timeline, Patroni would write it at each round."""
+        return value == self._history or bool(super().set_history_value(value))
 
     def _believed(self, node: dict[str, Any]) -> Any:  # noqa: ANN401  # JSON
         found = _json(node["value"])

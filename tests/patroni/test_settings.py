@@ -18,8 +18,9 @@ PINNED = {
     "default_text_search_config": "pg_catalog.english",
     # The second is an abstract one, for the backups' agent: only the pod sees it.
     "unix_socket_directories": "/run/postgresql,@citadelle",
-    "archive_mode": "on",
-    "archive_command": "/usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p",
+    "archive_mode": "always",
+    "archive_command": "test -e standby.signal -a ! -e /usr/local/lib/citadelle/backup/keep-wal || "
+    "/usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p",
     "jit_provider": "llvmjit",
     "wal_log_hints": "on",
     # A silent peer does not hold commits for a minute.

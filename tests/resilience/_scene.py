@@ -1,6 +1,7 @@
 """A healthy cluster with rows to lose, and what the tests of repairs ask of it."""
 
 import json
+from contextlib import closing, contextmanager
 
 import psycopg
 
@@ -8,7 +9,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.prove.chaos import run
+from citadelle.prove.chaos import pairs, run
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from tests.operator import invoke
 
@@ -35,6 +36,13 @@ class Scene(Field):
         """As the application."""
         with connect.connection(self.cluster, "rw") as rw:
             rw.execute(sql)
+
+    @contextmanager
+    def savepoints(self):
+        """Keep a transaction open that has more subtransactions than a snapshot holds."""
+        with closing(connect.connection(self.cluster, "rw")) as batch:
+            batch.execute(f"BEGIN; {pairs.SAVEPOINT * 100}")
+            yield batch
 
     def rows(self):
         """Those of the primary, once 5000 leads to one."""

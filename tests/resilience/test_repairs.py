@@ -175,9 +175,11 @@ def test_last_segment_that_the_standby_never_marked(scene):
     segment = scene.sql(scene.primary, "SELECT pg_walfile_name(pg_switch_wal() - 1)")
     standby, mark = scene.container(scene.standby), f"{wal}/archive_status/{segment}.done"
     engine.execute(standby, "sh", "-c", 'until rm "$0"; do sleep 0.1; done', mark)
+    containers.kill(scene, scene.remote)
+    engine.execute(standby, "sh", "-c", f"rm {volumes.DATA}/unarchived/{segment}-*")
     containers.kill(scene, *containers.pod(scene.primary))
     assert scene.rows() == [1, 2]
     engine.docker("unpause", scene.container("backup1"))
 
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
-    assert f"segment {segment} à archiver" in engine.logs(standby)
+    assert f"segment {segment} archivé" in engine.logs(standby)

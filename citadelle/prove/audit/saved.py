@@ -21,7 +21,7 @@ from citadelle.prove.audit.reads import (
 def _archiving(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         found = parameters(cluster, node)
-        if found["archive_mode"] != "on":
+        if found["archive_mode"] == "off":
             yield "archive_mode = « off » : ni archivage des WAL, ni retour à un instant donné"
         if int(found["archive_timeout"]) != cluster.settings.backup_archive_seconds:
             yield f"archive_timeout = {found['archive_timeout']} s"

@@ -14,6 +14,7 @@ from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault
 from citadelle.prove.chaos.outcome import Outcome
 from citadelle.prove.chaos.run import campaign
+from citadelle.prove.chaos.soak import Soak
 from citadelle.prove.mixed.databases import SIMPLE, Profile
 
 
@@ -35,6 +36,7 @@ def play(
     runs: int,
     hold: float | None,
     profile: Profile = SIMPLE,
+    soak: Soak | None = None,
 ) -> bool:
     """Play the faults, ``runs`` times over; return whether all were survived.
 
@@ -46,12 +48,15 @@ def play(
     outcomes: list[Outcome] = []
 
     def seen(outcome: Outcome) -> None:
-        outcomes.append(outcome)
+        outcomes.append(outcome := soak.after(outcome) if soak else outcome)
         for problem in outcome.problems():
             console.print(f"    [red]✘[/] {plain(problem)}")
 
     try:
-        campaign(cluster, faults if runs == 1 else [*faults] * runs, seen, hold, profile)
+        turns = faults if runs == 1 else [*faults] * runs
+        campaign(cluster, turns, seen, hold, profile, soak.loading if soak else None)
+        if soak:
+            outcomes[-1] = soak.end(outcomes[-1])
     finally:
         if outcomes:
             report.show(outcomes)

@@ -41,7 +41,7 @@ class Loads:
 
 
 @contextmanager
-def loading(cluster: Cluster) -> Iterator[Loads]:
+def loading(cluster: Cluster, *, erase: bool = True) -> Iterator[Loads]:
     """Run both until the block ends; their results are ready afterwards."""
     pooled = LoadPlan(
         threads=THREADS,
@@ -50,5 +50,8 @@ def loading(cluster: Cluster) -> Iterator[Loads]:
         lifetime_seconds=LIFETIME_SECONDS,
     )
     direct = LoadPlan(threads=THREADS, pause_seconds=PAUSE_SECONDS, path="rw")
-    with running(cluster, direct) as past, running(cluster, pooled) as through:
+    with (
+        running(cluster, direct, erase=erase) as past,
+        running(cluster, pooled, erase=erase) as through,
+    ):
         yield Loads(through, past)

@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sized
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 import psycopg
@@ -270,6 +270,7 @@ def campaign(
     seen: Callable[[Outcome], None],
     hold: float | None = None,
     profile: Profile = SIMPLE,
+    loads: Callable[[], AbstractContextManager[Loads]] | None = None,
 ) -> None:
     """Play one fault after the other and show each outcome to ``seen``.
 
@@ -280,6 +281,7 @@ def campaign(
     with terminated_as_interrupted(), profile as mixed:
         cluster = mixed.cluster if mixed else cluster
         steps, tools = Steps(), instruments(cluster, mixed)
+        tools = replace(tools, loading=loads) if loads else tools
         total = f"/{len(turns)}" if isinstance(turns, Sized) else ""
         for number, fault in enumerate(turns, 1):
             with steps.step(f"{number}{total} {fault.title}"):

@@ -88,12 +88,21 @@ def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
     def shown(seconds: float) -> str:
         return repository.shown(datetime.fromtimestamp(seconds, UTC), cluster.settings)
 
+    found: list[dict[str, float]] = []
+
+    def open_gaps() -> str | None:
+        old = {gap["next"] for gap in known}
+        now = pgbackrest.state(cluster.topology)["gaps"] if found else gaps(cluster)
+        found[:] = [gap for gap in now if gap["next"] not in old]
+        return str([gap["last"] for gap in found]) if found else None
+
     try:
-        found = gaps(cluster)
+        # A standby may still have to send what it kept.
+        wait_advancing(open_gaps, "Archive", STALLED_SECONDS, "")
     except CitadelleError as error:
-        return [str(error)]
+        if not found:
+            return [str(error)]
     return [
         f"trou dans l'archive du WAL entre le {shown(gap['since'])} et le {shown(gap['until'])}"
         for gap in found
-        if gap["next"] not in {old["next"] for old in known}
     ]

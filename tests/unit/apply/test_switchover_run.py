@@ -85,6 +85,8 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(switchover, "Patroni", lambda *_: cluster)
     monkeypatch.setattr(switchover, "Routing", lambda *_: cluster)
     monkeypatch.setattr(postgres, "run_sql", sql)
+    monkeypatch.setattr(switchover.unlogged, "warning", lambda *_: "")
+    monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
     monkeypatch.setattr("citadelle.apply.pause.Pause.left", lambda _: PATIENCE_SECONDS)
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", PATIENCE_SECONDS)

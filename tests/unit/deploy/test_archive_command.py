@@ -1,4 +1,4 @@
-"""Which refusals of pgBackRest archive_command passes over."""
+"""Which files archive_command sends, keeps on its node, or passes over."""
 
 import os
 import subprocess
@@ -7,30 +7,49 @@ import pytest
 
 from citadelle.base.workspace import ROOT
 
+SENT, PASSED = (3, []), (0, [])
+CURRENT, FORMER, FORK = (f"0000000{n}0000001B000000F{m}" for n, m in ("B1", "A0", "A1"))
+
 
 @pytest.mark.parametrize(
-    ("segment", "refusal", "code"),
+    ("role", "name", "free", "expected"),
     [
-        ("000000010000000000000009", 29, 0),
-        ("000000010000000000000008", 45, 0),
-        ("000000010000000000000008", 29, 29),
-        ("000000010000000000000007", 45, 45),
-        ("0000000A0000001B000000F1", 45, 0),
-        ("0000000A0000001B000000F1", 103, 103),
-        ("0000000A0000001B000000F0", 45, 45),
-        ("0000000B0000001B000000F1", 29, 29),
-        ("000000010000000000000005", 29, 29),
+        ("primary", CURRENT, 9, SENT),
+        ("primary", FORMER, 9, (0, [f"{FORMER}-0_9000000"])),
+        ("primary", FORMER, 3, SENT),
+        ("primary", FORK, 9, PASSED),
+        ("primary", "000000010000000000000008", 9, (0, ["000000010000000000000008-"])),
+        ("primary", "000000010000000000000009", 9, PASSED),
+        ("primary", "0000000B.history", 9, SENT),
+        ("primary", "0000000C.history", 9, PASSED),
+        ("standby", CURRENT, 9, (0, [f"{CURRENT}-1B_F1000A00"])),
+        ("standby", CURRENT, 3, PASSED),
+        ("standby", FORK, 9, PASSED),
+        ("standby", "0000000B.history", 9, PASSED),
+        ("rewound", CURRENT, 9, (0, [f"{CURRENT}-1B_F1000A00"])),
     ],
 )
-def test_only_the_end_of_an_earlier_timeline(tmp_path, segment, refusal, code):
-    """By the current history, not by an abandoned one; any other segment is needed."""
-    (tmp_path / "00000002.history").write_text("1\t0/5000000\tabandoned\n")
-    (tmp_path / "0000000B.history").write_text("1\t0/9000000\tno target\n\n10\t1B/F1000A00\tnone\n")
-    (tmp_path / segment).touch()
-    (tmp_path / "pgbackrest").write_text(f"#!/bin/sh\nexit {refusal}\n")
-    (tmp_path / "pgbackrest").chmod(0o700)
-    argv = [ROOT / "docker/backup/pgbackrest-push", "0", "1024", tmp_path / segment]
+def test_only_a_primary_sends_and_only_its_own(tmp_path, role, name, free, expected):
+    """By the current history, not by an abandoned one, nor by a number that was skipped."""
+    wal, kept, first = tmp_path / "pg_wal", tmp_path / "kept", "1\t0/9000000\tno target\n"
+    wal.mkdir()
+    kept.mkdir()
+    files = {
+        name: "WAL",
+        CURRENT: "WAL",
+        "00000002.history": "1\t0/5000000\tabandoned\n",
+        "0000000A.history": first,
+        "0000000B.history": f"{first}\n10\t1B/F1000A00\tnone\n",
+        "0000000C.history": "",
+        f"../{role}.signal": "",
+        "../zstd": '#!/bin/sh\nfor last; do :; done; cat "$last"\n',
+    }
+    for file, text in files.items():
+        (wal / file).write_text(text)
+    (tmp_path / "zstd").chmod(0o700)
+    segment = wal / name if role == "rewound" else f"pg_wal/{name}"
+    argv = [ROOT / "docker/backup/keep-wal", kept, str(free), "4", segment]
 
-    done = subprocess.run(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
+    done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
 
-    assert done.returncode == code
+    assert (done.returncode, [p.name for p in kept.iterdir() if p.read_text() == "WAL"]) == expected

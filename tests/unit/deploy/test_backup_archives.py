@@ -7,6 +7,7 @@ import archives
 import integrity
 import pytest
 import restore_plan
+import retention
 import wal_index
 from restore import RestoreError
 
@@ -39,8 +40,7 @@ def arrive(timeline, segment, at, folder="17-1"):
 
 def gaps():
     """Return those of the archive."""
-    returned = [at for at, *_ in archives.returns()]
-    return [*archives.gaps(wal_index.ranges(archives.ARCHIVE), returned)]
+    return [*archives.gaps(*archives.followed(archives.trees(), {})[1:])]
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def backup(label, timeline, segment, stop, damage=""):
     """Return one, as `archives.state` does."""
     row = {"label": label, "stop": stop, "size": 1, "version": "17", "database": 1, "needs": []}
     row |= {"wal": wal_index.name(timeline, segment), "lsn": f"0/{segment:X}000200"}
-    return row | {"last": archives.place(segment, stop, [106], 1), "damage": damage}
+    return row | {"last": archives.place(segment, stop, [106], 1), "damage": damage, "error": False}
 
 
 EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
@@ -124,6 +124,43 @@ def test_damaged_backup_gives_way_but_not_in_a_drill(archive):
     assert (plan["label"], "bad" in plan["skipped"][0]) == ("early", True)
     with pytest.raises(RestoreError, match="bad est abîmée"):
         restore_plan.plan(known, 103, fallback=False)
+
+
+def test_damaged_pages_are_a_last_resort(archive):
+    """Most of the data are better than none."""
+    flawed = backup("flawed", 1, 2, 101) | {"error": True}
+    for backups, expected in (([EARLY, flawed], ("early", False)), ([flawed], ("flawed", True))):
+        plan = restore_plan.plan({"archived": 0, "backups": backups, "gaps": []}, 103)
+        assert (plan["label"], plan["damaged_pages"]) == expected
+
+
+def test_branches_of_an_earlier_release(monkeypatch):
+    """No record says that timeline 2 was a trial: the primary does, or the operator."""
+    monkeypatch.setattr(archives, "history", lambda _: "1\t0/2000100\tno recovery target\n")
+    for at, file in enumerate([(1, 1), (2, None), (2, 2), (1, 2), (1, 3)], 100):
+        arrive(*file, at)
+    known = {"archived": 0, "backups": [EARLY], "gaps": [], "database": 1}
+
+    with pytest.raises(RestoreError, match=r"1 \(dernier WAL.*, 2 \(.*--timeline"):
+        restore_plan.plan(known, None)
+    for told, expected in (({"leader": 1}, ("current", 3, 3)), ({"timeline": 2}, ("2", 2, 3))):
+        plan = restore_plan.plan(known, None, **told)
+        assert (plan["timeline"], plan["last"], plan["free"]) == expected
+
+
+@pytest.mark.parametrize("flaw", ["damage", "error", "abandoned"])
+@pytest.mark.parametrize(
+    ("kinds", "gone"), [("FdFdF", 2), ("FdXdX", 0), ("FFXdF", 1), ("XdXdF", 0)]
+)
+def test_last_sound_backup_never_expires(flaw, kinds, gone):
+    """X is a full one with a flaw; the last alone is within the retention."""
+    sound = dict.fromkeys(("damage", "error", "abandoned"), False)
+    rows = [
+        sound | {"type": "diff" if kind == "d" else "full", "stop": at, flaw: kind == "X"}
+        for at, kind in enumerate(kinds)
+    ]
+
+    assert retention.expired(rows, 4) == gone
 
 
 def test_gap_is_refused_before_any_work(archive, monkeypatch):

@@ -22,7 +22,7 @@ APPOINTMENTS = ["full 6 02:00", "diff * 02:00"]
 def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]:
     """Return a backup of December."""
     start = datetime(2026, 12, day, hour, 1, tzinfo=PARIS).timestamp()
-    return {"type": kind, "start": start, "first": first, "version": "17"}
+    return {"type": kind, "start": start, "first": first, "version": "17", "abandoned": False}
 
 
 @pytest.mark.parametrize(
@@ -128,7 +128,8 @@ def test_measures_say_what_is_lacking(keeper):
     """Not a gap older than every backup, nor a change of version; GOVERNANCE is no lock."""
     gaps = [(2, 5, "A"), (12, 15, "B"), (20, 99, None)]
     known = {
-        "backups": [{"last": 10, "damage": "bundle/1 manque"}],
+        "backups": [{"last": 10, "damage": "bundle/1 manque", "error": False}],
+        "damaged_nodes": [],
         "gaps": [dict(zip(("last", "next", "segment"), gap, strict=True)) for gap in gaps],
         "copies": {"sftp": {"date": 0}, "s3": {"date": 70, "days": 60, "lock": "GOVERNANCE"}},
     } | {"lsn": 32, "since": 50, "verified": 60, "damaged_wal": ["C"], "unexplained": False}

@@ -1,61 +1,55 @@
-"""Which of the former primary's segments its successor archives, and when."""
+"""Which of the segments that a node keeps it sends, when, and which it deletes."""
 
-import json
+import time
 from types import SimpleNamespace
 
 import pytest
-from monitor import archive
+from monitor import archive, repository
+from succession.keys import read
+from timelines import Branch
+from wal_index import name
 
 from tests.unit.succession_lab import PREFIX, Etcd
 
-REPLICA = {"role": "replica", "state": "running"}
-EXPIRED, ARCHIVED, CUT, UNSENT, PARTIAL = (f"{1:08X}{n:016X}" for n in range(1, 6))
-
-
-@pytest.mark.parametrize(("former", "due"), [(REPLICA, 10), ({"state": "stopped"}, 120)])
-def test_whole_segments_that_nobody_else_sends(monkeypatch, tmp_path, former, due):
-    """Also one whose push was killed halfway."""
-    status = tmp_path / "pg_wal/archive_status"
-    status.mkdir(parents=True)
-    (status.parent / "00000002.history").write_text("1\t0/5000A00\tno recovery target\n")
-    for name in (EXPIRED, ARCHIVED, CUT, UNSENT, PARTIAL):
-        (status / f"{name}.done").touch()
-    files, queued, now = [f"{ARCHIVED}-a.zst", f"{CUT}-b.zst.pgbackrest.tmp"], {}, 0
-
-    def pgbackrest(*words):
-        info = [{"archive": [{"id": "17-1", "min": ARCHIVED}]}]
-        return json.dumps(info) if "info" in words else "\n".join(files)
-
-    monkeypatch.setattr(archive, "PGDATA", tmp_path)
-    monkeypatch.setattr(archive, "_pgbackrest", pgbackrest)
-    monkeypatch.setattr(archive, "_timeline", lambda: 2)
-    monkeypatch.setattr(archive, "time", SimpleNamespace(monotonic=lambda: now))
-    node = SimpleNamespace(name="pg2", prefix=PREFIX, archives=True)
-    etcd = Etcd(members_pg1=former, members_pg3=REPLICA)
-    job = archive.Archive(SimpleNamespace(served=True, node=node), etcd.call)
-    for _ in range(100):
-        pause = job.turn()
-        queued = {path.stem: now for path in status.glob("*.ready")} | queued
-        now += pause
-
-    assert queued == {CUT: due, UNSENT: due}
-    assert {path.stem for path in status.glob("*.done")} == {EXPIRED, ARCHIVED, PARTIAL}
+PRIMARY = {"role": "primary", "timeline": 3}
+REPLICA = {"role": "replica", "timeline": 3, "replication_state": "streaming"}
+EXPIRED, ARCHIVED, CUT = (f"{name(1, n)}-" for n in (1, 2, 3))
+SKIPPED, LATER, NEWEST = (f"{name(3, n)}-0_5000A00" for n in (6, 7, 8))
+STRAY, NAMESAKE = f"{name(2, 4)}-0_4000000", f"{name(3, 5)}-0_4000000"
+UNARCHIVED = {CUT, SKIPPED, NEWEST, STRAY, NAMESAKE}
 
 
 @pytest.mark.parametrize(
-    ("end", "status", "wanted"),
-    [("1/0", "", True), ("1/0", "ready", False), ("0/FF000A00", "", False)],
-    ids=["switched", "left to PostgreSQL", "partial"],
+    ("keys", "sent", "left"),
+    [
+        ({}, {CUT: 10, SKIPPED: 120}, {NEWEST}),
+        ({"members_pg3": {"role": "primary"}}, {CUT: 30, SKIPPED: 120}, {NEWEST}),
+        ({"archiving": "pg1"}, {}, {CUT, SKIPPED, NEWEST}),
+        ({"members_pg2": REPLICA | {"timeline": 2}}, {}, UNARCHIVED),
+        ({"leader": ""}, {}, UNARCHIVED),
+    ],
 )
-def test_last_segment_that_was_never_marked(monkeypatch, tmp_path, end, status, wanted):
-    """The primary died after a switch record, before it sent the zeros that follow."""
-    last, recycled = "0000000100000000000000FF", "000000010000000100000000"
-    (tmp_path / "pg_wal/archive_status").mkdir(parents=True)
-    (tmp_path / "pg_wal/00000002.history").write_text(f"1\t{end}\tno recovery target\n")
-    for name in (last, recycled, *([f"archive_status/{last}.{status}"] if status else [])):
-        (tmp_path / "pg_wal" / name).touch()
-    info = json.dumps([{"archive": [{"id": "17-1", "min": ARCHIVED}]}])
-    monkeypatch.setattr(archive, "PGDATA", tmp_path)
-    monkeypatch.setattr(archive, "_pgbackrest", lambda *words: info if "info" in words else "")
+def test_segments_that_nobody_else_sends(monkeypatch, tmp_path, keys, sent, left):
+    """Also one whose push was killed halfway."""
+    for file in (EXPIRED, ARCHIVED, LATER, *UNARCHIVED):
+        (tmp_path / file).touch()
+    listed, pushed, now = f"{ARCHIVED}a.zst {CUT}b.zst.pgbackrest.tmp {LATER}.zst", {}, 0
+    etcd = Etcd(**{"members_pg1": PRIMARY, "members_pg2": REPLICA, "members_pg3": REPLICA} | keys)
 
-    assert archive.missing(2) == ([last] if wanted else [])
+    def push(path):
+        pushed[path.name] = now
+        path.unlink()
+        del etcd.rows["archiving"]
+
+    monkeypatch.setattr(archive, "KEPT", tmp_path)
+    monkeypatch.setattr(archive, "_push", push)
+    clock = SimpleNamespace(monotonic=lambda: now, time=lambda: time.time() + now)
+    monkeypatch.setattr(archive, "time", clock)
+    monkeypatch.setattr(repository, "_run", lambda *_: listed)
+    monkeypatch.setattr(repository, "archived", lambda: repository.Archived("17-1", name(1, 2)))
+    monkeypatch.setattr(repository, "local_branch", lambda _: Branch(3, {1: 0x5000A00}))
+    job = archive.Archive(SimpleNamespace(name="pg2", archives=True), etcd.call)
+    for _ in range(100):
+        now += job.turn(read(etcd.call, PREFIX))
+
+    assert (pushed, {path.name for path in tmp_path.iterdir()}) == (sent, left)

@@ -3,6 +3,7 @@
 import itertools
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from monitor import repair
@@ -26,6 +27,8 @@ class Stuck:
         self.follows, self.repaired = lambda: False, lambda: None
         self.activity, self.obstacle = lambda: ({"same"}, set()), lambda _: ""
         self.copies_fail = lambda: False
+        self.refuses, self.broken, self.unreadable = lambda: False, lambda: True, lambda _: ""
+        self.resign = lambda: None
         self.kill = lambda: self.done.append("restart")
 
     def fetch(self, timeline):
@@ -33,7 +36,7 @@ class Stuck:
         if timeline and "fetch" not in self.done:
             self.done.append("fetch")
 
-    def copy(self, *, delta):
+    def copy(self, _primary, *, delta):
         """Patroni agrees."""
         self.done.append("delta" if delta else "full")
         return True
@@ -82,6 +85,31 @@ def test_no_loop_across_restarts():
 def test_data_are_kept(keys, done):
     """Without a sound primary, while it may be promoted, or while another node is copied."""
     assert Stuck(**keys).wait() == done
+
+
+@pytest.mark.parametrize("seen", [{"broken": lambda: False}, {"unreadable": lambda _: "notes.bak"}])
+def test_no_copy_without_evidence_and_a_source(seen):
+    """Silence is none."""
+    node = Stuck()
+    vars(node).update(seen)
+
+    assert node.wait() == ["fetch", "restart"]
+    assert node.repair.blocked
+
+
+def test_wal_disk(monkeypatch, tmp_path):
+    """The copy of the WAL to it is work in progress; when it is full, no repair would help."""
+    info = {"name": "python3", "status": "sleeping", "create_time": 0}
+    copying = SimpleNamespace(pid=7, info=info), "python3 -IS /usr/local/lib/citadelle/disks.py"
+    states = SimpleNamespace(STATUS_RUNNING="r", STATUS_DISK_SLEEP="d", STATUS_STOPPED="t")
+    free = {tmp_path: 2**40, tmp_path.parent: 2**20}
+    usage = SimpleNamespace(disk_usage=lambda path: SimpleNamespace(free=free[path], total=2**40))
+    patched = {"_processes": lambda: [copying], "psutil": states, "shutil": usage, "Node": Mock()}
+    for name, value in (patched | {"PGDATA": tmp_path, "WAL_DISK": tmp_path.parent}).items():
+        monkeypatch.setattr(replica, name, value)
+    local = replica.Replica(Mock(), Mock())
+
+    assert (local.activity()[1], local.obstacle("pg1")) == ({7}, "son disque de WAL est plein")
 
 
 def test_primary_lost_at_the_last_moment():

@@ -287,8 +287,12 @@ postgresql:
     # Archivage continu : chaque segment de WAL part au dépôt des sauvegardes dès qu'il est plein, ou
     # après tant de secondes (BACKUP_ARCHIVE_SECONDS). Il n'est abandonné que s'il reste moins de
     # BACKUP_MIN_FREE_MB sur le disque, et qu'il en attend plus de BACKUP_QUEUE_MB.
-    archive_mode: "on"
-    archive_command: /usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p
+    # « always » : un réplica n'envoie rien, mais garde chaque segment jusqu'à ce que le dépôt l'ait.
+    # « test » : pendant un « invoke roll », celui d'une ancienne image l'enverrait avec le primaire.
+    archive_mode: always
+    archive_command: >-
+      test -e standby.signal -a ! -e /usr/local/lib/citadelle/backup/keep-wal ||
+      /usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p
 
     # Ce qui protège les données : jamais moins, même si /config le demande.
     fsync: "on"

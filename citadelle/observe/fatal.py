@@ -1,0 +1,102 @@
+"""Why a component does not start: its own last fatal error, and the remedy (French)."""
+
+from __future__ import annotations
+
+import json
+import re
+import textwrap
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
+from citadelle.clients import engine
+from citadelle.model.topology import Topology
+
+LINES, WIDTH = 400, 240
+# Of a container that runs on: PostgreSQL is started again every few seconds.
+RECENT = "2m"
+# etcd; Patroni, PostgreSQL before its log is open, and PgBouncer; HAProxy; pgBackRest; Python.
+TEXT = re.compile(
+    r"(?:^panic: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: |\bP00 +ERROR: |pg_\w+: error: "
+    r"|^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
+)
+# What follows from another error, or from an ordinary start or stop.
+ORDINARY = re.compile(
+    "the database system is|administrator command|Fatal errors found|postmaster exit"
+    "|Error\\(s\\) found"
+)
+REMEDIES = (
+    ("No space left|quota exceeded", "faites de la place sur son disque"),
+    ("Read-only file system|Input/output error", "vérifiez son disque"),
+    ("Permission denied", "corrigez les droits de ce fichier, puis « invoke restart {node} »"),
+    ("certificate|x509", "« invoke certs up »"),
+    ("out of memory|allocate memory|shared memory", "donnez-lui de la mémoire (« invoke tune »)"),
+    ("already in use", "libérez ce port, ou changez-le dans .env, puis « invoke up »"),
+    ("configuration|parameter|parsing|config :", "corrigez .env, puis « invoke up »"),
+)
+DAMAGED = re.compile(
+    r"corrupt|invalid|checksum|crc|mismatch|\bwal|snap|page|database|checkpoint|out of range"
+    r"|could not read|removed|bootstrapped|bolt|backend",
+    re.IGNORECASE,
+)
+
+
+def last_error(log: str) -> str:
+    """Return the last fatal error of a log; empty without one."""
+    errors = (_error(line) for line in reversed(log.splitlines()))
+    found = next((error for error in errors if error and not ORDINARY.search(error)), "")
+    return printable(textwrap.shorten(found, WIDTH, placeholder="…"))
+
+
+def _error(line: str) -> str:
+    try:
+        row = json.loads(line)
+    except ValueError:
+        return found[1] if (found := TEXT.search(line)) else ""
+    if not isinstance(row, dict):
+        return ""
+    if row.get("level") in ("fatal", "panic"):
+        return ": ".join(str(row[name]) for name in ("msg", "error") if name in row)
+    # A client chooses part of its own errors.
+    own = row.get("backend_type") in ("startup", "postmaster", "walreceiver", "checkpointer")
+    severity = row.get("error_severity")
+    return str(row.get("message")) if severity == "PANIC" or (own and severity == "FATAL") else ""
+
+
+def remedy(error: str, node: str, *, has_data: bool) -> str:
+    """Return what mends it."""
+    for pattern, text in REMEDIES:
+        if re.search(pattern, error, re.IGNORECASE):
+            return text.format(node=node)
+    if has_data and DAMAGED.search(error):
+        return f"« invoke node.rebuild {node} » le recopie des autres"
+    return f"« invoke logs --node {node} »"
+
+
+def causes(
+    topology: Topology, words: Mapping[str, str], inspected: Mapping[str, Mapping[str, Any]]
+) -> Iterator[str]:
+    """Yield a line for each container that fails by itself, and says why."""
+    for container in topology.containers:
+        name, node = container.name, container.node
+        if words[name] == "healthy" or name not in inspected:
+            continue
+        state = inspected[name]["State"]
+        if state.get("OOMKilled") and not state["Running"]:
+            yield f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
+        # Not one that was stopped, killed or frozen.
+        elif state["Status"] in ("running", "restarting") or state["ExitCode"] in (1, 2):
+            since = state["StartedAt"] if state["Status"] == "exited" else RECENT
+            if error := _read(topology, name, since):
+                mended = remedy(error, node, has_data=name in (*topology.pg, *topology.etcd))
+                yield f"{name} ne démarre pas ({error}) : {mended}"
+
+
+def _read(topology: Topology, name: str, since: str) -> str:
+    for writer in (f"{name}-log", name) if name in topology.pg else (name,):
+        with suppress(CitadelleError):
+            if error := last_error(engine.logs(topology.container(writer), since, LINES)):
+                return error
+    return ""

@@ -1,0 +1,107 @@
+"""The primary records that its timeline is the cluster's, and which numbers are taken.
+
+In the repository, for restores (docker/backup/timelines.py); in etcd, for the next promotion
+(docker/patroni/promotion.py).
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from succession.keys import Keys, encoded, read
+from timelines import HISTORY, MOST_SKIPPED, Record, records
+
+from monitor import repository
+from monitor.node import PGDATA, Node
+
+# The repository is read at each change of the members' timelines or of the pause; else so often.
+PERIOD_SECONDS, RETRY_SECONDS, REST_SECONDS = 1.0, 5.0, 60.0
+# An error on a standby.
+TIMELINE = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8) AS timeline"
+
+
+class History:
+    """Run in a thread of its own: the repository may be away."""
+
+    def __init__(self, node: Node, call: Callable[..., Any]) -> None:
+        self.node, self.call = node, call
+        self._seen: object = None
+        self._due = 0.0
+
+    def turn(self, keys: Keys) -> float:
+        """Look once; return the seconds until the next look."""
+        if not keys.text("initialize"):
+            return PERIOD_SECONDS
+        if keys.primary != self.node.name:
+            self._seen = None
+            # A primary of an earlier release notes nothing.
+            if self.node.archives and not keys.below("timelines/"):
+                names = filter(HISTORY.fullmatch, repository.archived().names())
+                self._note(keys, max((int(name[:8], 16) for name in names), default=1))
+            return PERIOD_SECONDS
+        members = [int(row.get("timeline") or 0) for row in keys.below("members/").values()]
+        highest, paused = (
+            self._note(keys, max(members, default=0)),
+            keys.json("config").get("pause"),
+        )
+        seen, self._seen = self._seen, (highest, members, paused)
+        if self.node.archives and (seen != self._seen or time.monotonic() > self._due):
+            self._due = time.monotonic() + RETRY_SECONDS
+            with suppress(psycopg.Error, OSError):  # the probe and the archiver tell of these
+                self._record(highest)
+                self._due += 0 if paused else REST_SECONDS
+        return PERIOD_SECONDS
+
+    def _note(self, keys: Keys, timeline: int) -> int:
+        """Raise the highest number that etcd knows of, and return it."""
+        name = f"timelines/{keys.text('initialize')}"
+        if timeline > (noted := int(keys.json(name).get("timeline", 0))):
+            put = {"key": keys.key(name), "value": encoded(json.dumps({"timeline": timeline}))}
+            self.call(
+                "/kv/txn", {"compare": keys.unchanged(name), "success": [{"request_put": put}]}
+            )
+        return max(timeline, noted)
+
+    def _record(self, highest: int) -> None:
+        archived = repository.archived()
+        names = archived.names()
+        # In this order: a successor's timeline is only listed once the lock is no longer ours.
+        if (keys := read(self.call, self.node.prefix, certain=True)).primary != self.node.name:
+            return
+        with self.node.connect() as connection:
+            own = int(connection.execute(TIMELINE).fetchall()[0]["timeline"], 16)
+        last = max(records(names), default=Record(0, 0, 0))
+        there = {int(name[:8], 16) for name in names if HISTORY.fullmatch(name)}
+        numbers = (n for n in (own, highest, last.highest, *there) if n <= own + MOST_SKIPPED)
+        self._note(keys, highest := max(numbers))
+        if (last.timeline, last.highest) != (own, highest):
+            _push_empty(Record(last.sequence + 1, own, highest).name)
+            logging.info("timeline %s inscrite au dépôt ; numéros pris jusqu'à %s", own, highest)
+        _complete(own, {*range(int(archived.oldest[:8] or f"{own:X}", 16) + 1, own + 1)} - there)
+
+
+def _complete(own: int, missing: set[int]) -> None:
+    """Send history files: a plain PostgreSQL looks no further than the first that is absent."""
+    branch = repository.local_branch(own)
+    for number in sorted(missing, reverse=True):
+        file = PGDATA / f"pg_wal/{number:08X}.history"
+        if (file.parent / f"archive_status/{file.name}.ready").exists():
+            return  # the archiver's turn first
+        if not branch.holds(number, 0):
+            _push_empty(file.name)
+        elif file.exists():
+            repository.push(file)
+
+
+def _push_empty(name: str) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, name).touch()
+        repository.push(Path(folder, name))

@@ -1,0 +1,80 @@
+"""The backup repository, from a PostgreSQL pod. It may be away: everything raises OSError."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from timelines import Branch, forks, lsn
+
+from monitor.node import PGDATA
+
+# pgBackRest's exit codes: no WAL, another cluster's, unlike the segment that is there.
+REFUSALS = (29, 44, 45, 46)
+
+
+class RefusedError(OSError):
+    """The repository will never take this file."""
+
+
+def _run(*words: str) -> str:
+    argv = ["pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", "--stanza=main", *words]
+    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode:
+        kind = RefusedError if done.returncode in REFUSALS else OSError
+        raise kind(" ".join((done.stdout + done.stderr).split())[-200:])
+    return done.stdout
+
+
+def _info() -> dict[str, Any]:
+    found: dict[str, Any] = next(iter(json.loads(_run("info", "--output=json"), strict=False)), {})
+    major = (PGDATA / "PG_VERSION").read_text().strip()
+    if not (found.get("archive") and found["archive"][-1]["id"].startswith(f"{major}-")):
+        raise OSError("le dépôt ne répond pas, ou ne connaît pas encore ce cluster")
+    return found
+
+
+class Archived(NamedTuple):
+    """The WAL of this version of PostgreSQL; what precedes ``oldest`` has expired."""
+
+    folder: str
+    oldest: str
+
+    def names(self, below: str = "") -> list[str]:
+        """Return its files, but for the temporary one of a push that was killed."""
+        listed = _run("repo-ls", f"archive/main/{self.folder}/{below}".rstrip("/"))
+        return [name for name in listed.split() if not name.endswith(".tmp")]
+
+
+def archived() -> Archived:
+    """Return where it is."""
+    found = _info()
+    current = found["archive"][-1]
+    saved = [b["archive"]["start"] for b in found["backup"] if b["database"] == current["database"]]
+    return Archived(current["id"], min(saved, default=""))
+
+
+def push(file: Path) -> None:
+    """Archive a file."""
+    _run("--no-archive-async", "archive-push", str(file))
+
+
+def last_backup(branch: Branch) -> str:
+    """Return the last backup without a damaged page that lies on a branch; empty without one."""
+    found = _info()
+    usable = (
+        one["label"]
+        for one in reversed(found["backup"])
+        if one["database"] == found["archive"][-1]["database"]
+        and not one["error"]
+        and branch.holds(int(one["archive"]["stop"][:8], 16), lsn(one["lsn"]["stop"]))
+    )
+    return str(next(usable, ""))
+
+
+def local_branch(timeline: int) -> Branch:
+    """Return the way to a timeline that this node is on."""
+    history = PGDATA / f"pg_wal/{timeline:08X}.history"
+    return Branch(timeline, forks(history.read_text() if timeline > 1 else ""))

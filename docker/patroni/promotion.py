@@ -1,0 +1,57 @@
+"""A promotion takes a timeline number that no node has used; a damaged standby is not synchronous.
+
+PostgreSQL takes the first number without a history file, and reads no archive for it here
+(docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one. Imported by api.py.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from patroni.ha import Ha
+from patroni.postgresql import Postgresql
+
+# Touched by docker/monitor/replica.py.
+NOSYNC = Path("/run/patroni/nosync")
+# As in docker/backup/timelines.py: etcd is not believed beyond.
+MOST_SKIPPED = 1000
+_prepare, _tags, _start = (
+    Ha.process_sync_replication_prepromote,
+    Ha.get_effective_tags,
+    Postgresql.start,
+)
+
+
+def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
+    """Return the last timeline that has a history, and all the files."""
+    files = Path(server.wal_dir).glob("[0-9A-F]" * 8 + ".history")
+    found = {int(path.stem, 16): path for path in files}
+    return max((n for n, path in found.items() if path.stat().st_size), default=1), found
+
+
+def _skip_taken(loop: Ha) -> bool:
+    if not _prepare(loop):
+        return False
+    own, _ = _histories(loop.state_handler)
+    for number in range(own + 1, loop.dcs.timeline_taken + 1)[:MOST_SKIPPED]:
+        Path(loop.state_handler.wal_dir, f"{number:08X}.history").touch()
+    return True
+
+
+def _start_on_own_timeline(server: Postgresql, *more: object, **named: object) -> object:
+    """After a promotion that was cut short, a standby would take an empty file for its target."""
+    own, files = _histories(server)
+    for number in files:
+        if number > own:
+            files[number].unlink()
+    return _start(server, *more, **named)
+
+
+def _tags_of_now(loop: Ha) -> dict[str, Any]:
+    return {**_tags(loop), **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
+
+
+Ha.process_sync_replication_prepromote = _skip_taken
+Ha.get_effective_tags = _tags_of_now
+Postgresql.start = _start_on_own_timeline

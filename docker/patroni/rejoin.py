@@ -1,0 +1,55 @@
+"""A former primary rejoins without the repository, and keeps the WAL that this lacks.
+
+Before crash recovery, Patroni 4.1 archives what waits and forgets what was archived; before
+pg_rewind it therefore archives nearly all again, and goes on when that fails. Here the marks
+survive, and only what waits goes to archive_command, which keeps it on this node
+(docker/backup/keep-wal). Imported by api.py.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from patroni.dcs import Leader
+from patroni.postgresql.rewind import Rewind
+
+_recover, _archive = Rewind.ensure_clean_shutdown, Rewind._archive_ready_wals
+_execute, _rewind = Rewind.execute, Rewind.pg_rewind
+
+
+def _recover_with_marks(rewind: Rewind) -> object:
+    """Mark all as waiting meanwhile: the checkpoints would recycle what pg_rewind reads."""
+    done = Path(rewind._postgresql.wal_dir).glob("archive_status/" + "[0-9A-F]" * 24 + ".done")
+    marks = [path.replace(path.with_suffix(".ready")) for path in [*done]]
+    try:
+        return _recover(rewind)
+    finally:
+        for path in marks:
+            with suppress(FileNotFoundError):
+                path.replace(path.with_suffix(".done"))
+
+
+def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
+    """A rewind that fails halfway leaves no usable data; Patroni asks again at its next round."""
+    from monitor.node import Node  # noqa: PLC0415  # only on the path of a node's Patroni
+
+    with suppress(psycopg.Error):  # Patroni looks at the connection itself
+        if error := Node().unreadable(leader.name, relations=False):
+            logging.error("pas de pg_rewind depuis %s : %s", leader.name, error)
+            return None
+    return _execute(rewind, leader)
+
+
+def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
+    _archive(rewind)
+    return _rewind(rewind, source)
+
+
+Rewind._archive_ready_wals = Rewind.cleanup_archive_status = lambda _: None
+Rewind.ensure_clean_shutdown = _recover_with_marks
+Rewind.execute = _execute_if_readable
+Rewind.pg_rewind = _keep_then_rewind

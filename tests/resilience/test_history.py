@@ -1,0 +1,178 @@
+"""Two ordinary events in a row: restores follow the cluster's branch, and lack no WAL."""
+
+from contextlib import nullcontext
+from datetime import UTC, datetime
+
+import pytest
+
+from citadelle.apply import volumes
+from citadelle.backup import backups, timelines
+from citadelle.base.progress import Steps
+from citadelle.clients import dcs, engine, pgbackrest
+from citadelle.clients.patroni import Patroni
+from citadelle.prove import restoration
+from citadelle.prove.chaos import containers, drills
+from citadelle.prove.chaos.catalogue import named
+from citadelle.prove.mixed import verdict
+from citadelle.recovery import failback, promote, target
+from tests.resilience._scene import until
+
+pytestmark = pytest.mark.disruptive
+SEGMENT = "INSERT INTO public.kept VALUES (0); SELECT pg_walfile_name(pg_switch_wal());"
+
+
+def restored(scene, **options):
+    """Return how many rows a restore of the latest moment has."""
+    with restoration.apart(scene.cluster) as copy:
+        copy.start(target.plan(copy.source, **options))
+        copy.wait(Steps())
+        return int(
+            copy.sql("SELECT count(*) FROM public.kept", scene.cluster.settings.app_database)
+        )
+
+
+def timeline(scene, node):
+    """By its Patroni."""
+    return Patroni(scene.cluster).state(node)["timeline"]
+
+
+def trial(scene):
+    """Promote the remote replica during a pause, and write on both; return its timeline."""
+    assert verdict.replication(scene.cluster) == []
+    scene.task("patronictl", "--arguments", "pause --wait")
+    try:
+        scene.sql(scene.remote, "SELECT pg_promote()")
+        segment = scene.sql(scene.remote, SEGMENT)
+        until(lambda: not [*backups.dropped(scene.cluster.topology, segment)], "Essai archivé")
+    finally:
+        scene.task("patronictl", "--arguments", "resume --wait")
+    scene.write("INSERT INTO kept SELECT generate_series(2, 100)")
+    scene.wait_healthy()
+    return int(segment[:8], 16)
+
+
+@pytest.mark.essential
+def test_trial_promotion(scene, monkeypatch):
+    """The repository tells by itself; the next failover takes another number."""
+    monkeypatch.setattr("citadelle.backup.source.Source.leader", lambda _: 0)
+    known, stray = verdict.gaps(scene.cluster), trial(scene)
+
+    assert f"timeline {stray}" in scene.task("backup.check", code=1)
+    assert stray in scene.status()["backups"]["stray_timelines"]
+    assert (restored(scene), restored(scene, timeline=stray)) == (100, 2)
+
+    containers.kill(scene, *containers.pod(scene.primary))
+    scene.wait_promoted(scene.standby)
+    containers.revive(scene)
+    scene.wait_healthy()
+    scene.write("INSERT INTO kept VALUES (101)")
+    assert timeline(scene, scene.standby) == stray + 1
+    assert verdict.archive(scene.cluster, known) == []
+    assert restored(scene) == 101
+    scene.task("backup")
+    assert f"timeline {stray}" in scene.task("backup.check")
+
+
+@pytest.mark.slow
+def test_repair_beside_a_stray_timeline(scene):
+    """The delta restore is from a backup that the highest timeline does not lead to."""
+    trial(scene)
+    scene.task("backup")
+    since, (fault,) = datetime.now(UTC), named("replica-abime")
+    fault.inject(scene)
+    fault.restore(scene)
+
+    until(lambda: "created using delta" in scene.log(scene.standby, since), "Restauration delta")
+    scene.wait_healthy()
+    assert scene.sql(scene.standby, "SELECT count(*) FROM public.kept") == "100"
+
+
+@pytest.mark.parametrize(
+    "holder",
+    [
+        pytest.param("former primary", marks=pytest.mark.essential),
+        pytest.param("standbys", marks=pytest.mark.slow),
+    ],
+)
+def test_failover_while_the_repository_is_away(scene, holder):
+    """Either alone has all that was not archived, after the checkpoints that recycle it."""
+    known, since, replicas = (
+        verdict.gaps(scene.cluster),
+        datetime.now(UTC),
+        (scene.standby, scene.remote),
+    )
+    containers.kill(scene, "backup1")
+    scene.sql(scene.primary, SEGMENT * 40 + "CHECKPOINT")
+    assert verdict.replication(scene.cluster) == []
+    waiting = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$'"
+    until(lambda: {scene.sql(node, waiting) for node in replicas} == {"0"}, "Segments gardés")
+    for node in replicas:
+        scene.sql(node, "CHECKPOINT")
+        if holder == "former primary":
+            volumes.within(scene.cluster, node, f"rm {volumes.DATA}/unarchived/*")
+    containers.kill(scene, scene.primary)
+    scene.wait_promoted(scene.standby)
+    if holder == "former primary":
+        engine.docker("start", scene.container(scene.primary))
+        until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+        assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
+    engine.docker("start", scene.container("backup1"))
+
+    assert verdict.archive(scene.cluster, known) == []
+    assert restored(scene) == 41
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("batch", [False, True])
+def test_site_lost_then_the_other_restarted(scene, batch):
+    """The remote replica has missed a switchover and a row, which the repository has.
+
+    With a ``batch`` of many savepoints under way, it cannot even open.
+    """
+    cluster = scene.cluster
+    with scene.savepoints() if batch else nullcontext():
+        scene.sql(scene.primary, "CHECKPOINT")
+        assert verdict.replication(cluster) == []
+        scene.sql(scene.remote, "CHECKPOINT")
+        containers.kill(scene, scene.remote)
+        if not batch:
+            scene.task("switchover")
+        scene.write("INSERT INTO kept VALUES (2)")
+        used = int(backups.flush(cluster)[:8], 16)
+        containers.kill(scene, *drills.site(cluster.topology, remote=False))
+    survivors = drills.site(cluster.topology, remote=True)
+    engine.docker("restart", "--time=1", *map(scene.container, survivors), seconds=120)
+
+    said = scene.task("status", code=1)
+    assert ("invoke dr.promote" in said, said.count("✘")) == (True, 1)
+    assert "invoke dr.promote" in scene.task("doctor", code=2)
+    try:
+        scene.task("dr.promote", "--confirm", f"promouvoir {scene.remote}, dc1 est perdu")
+        assert scene.rows() == [1, 2]
+        assert timeline(scene, scene.remote) > used + promote.UNSEEN_TIMELINES
+        scene.write("INSERT INTO kept VALUES (3)")
+    finally:
+        failback.run(cluster, Steps(), lambda sentence: sentence)
+    backups.flush(cluster)
+    assert restored(scene) == 3
+    assert used not in timelines.observe(cluster.topology).strays
+
+
+@pytest.mark.slow
+def test_damaged_page_met_by_a_backup(scene):
+    """On the node that backups are read from."""
+    node, topology = scene.remote, scene.cluster.topology
+    path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
+    assert verdict.replication(scene.cluster) == []
+    scene.sql(node, "CHECKPOINT")
+    damage = f"echo abîmé | dd of={volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    volumes.within(scene.cluster, node, damage)
+    before = len(pgbackrest.state(topology)["backups"])
+
+    for task in ("backup", "backup.check", "status"):
+        assert f"{node} a des pages abîmées" in scene.task(task, code=1)
+    assert [b["error"] for b in pgbackrest.state(topology)["backups"][before:]] == [False]
+    assert restored(scene) == 1
+    scene.wait_alert("PagesAbimees")
+    scene.task("node.rebuild", node, "--yes")
+    scene.task("backup", "--kind", "complète")

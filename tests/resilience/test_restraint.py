@@ -1,0 +1,126 @@
+"""What looks like a broken node and is none is named, and neither overwritten nor failed over."""
+
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+
+import pytest
+from monitor import repair
+
+from citadelle.apply import executor, volumes
+from citadelle.apply.actions import Kind
+from citadelle.apply.rollout import Scope
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import connect, dcs, engine
+from citadelle.prove.chaos import containers
+from citadelle.prove.chaos.run import let_pass
+from citadelle.prove.mixed import verdict
+from tests.resilience._scene import until
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+def test_replica_that_waits_for_a_transaction(scene):
+    """Of a hundred savepoints: PostgreSQL opens no session until it ends."""
+    since = datetime.now(UTC)
+    with scene.savepoints() as batch:
+        pid = f"pid {batch.info.backend_pid}"
+        assert pid in scene.task("roll", "--node", scene.remote, "--wait", "1", code=2)
+        scene.sql(scene.primary, "CHECKPOINT")
+        assert verdict.replication(scene.cluster) == []
+        containers.stop(scene, scene.remote)
+        containers.revive(scene)
+        scene.wait_problem(pid)
+        let_pass(repair.STUCK_SECONDS + 30, "Patience du moniteur")
+
+        assert pid in scene.task("roll", code=2)
+    scene.wait_healthy()
+    assert "réparation :" not in scene.log(scene.remote, since)
+
+
+def test_file_that_the_primary_cannot_read(scene):
+    """No copy and no rewind begins."""
+    since, file = datetime.now(UTC), f"{volumes.PGDATA}/notes.bak"
+    volumes.within(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
+    try:
+        containers.kill(scene, scene.primary)
+        scene.wait_promoted(scene.standby)
+        containers.revive(scene)
+        until(lambda: "notes.bak" in scene.log(scene.primary, since), "pg_rewind refusé")
+
+        assert "notes.bak" in scene.task("node.rebuild", scene.remote, "--yes", code=2)
+        assert scene.sql(scene.remote, "TABLE public.kept") == "1"
+        assert "ne peut pas lire notes.bak" in scene.task("backup", code=2)
+        assert "ne peut pas lire notes.bak" in scene.task("status", code=1)
+    finally:
+        volumes.within(scene.cluster, scene.standby, f"rm {file}")
+    scene.wait_healthy()
+    scene.task("backup")
+    assert "created using" not in scene.log(scene.primary, since)
+
+
+def test_vacuum_full_that_queues_for_a_catalog(scene):
+    """It is cancelled; the transaction before it commits."""
+    with connect.connection(scene.cluster, "rw") as client, client.transaction():
+        client.execute("SELECT count(*) FROM pg_roles")
+        with pytest.raises(CitadelleError, match="canceling statement"):
+            scene.sql(scene.primary, "VACUUM FULL")
+        client.execute("INSERT INTO kept VALUES (2)")
+        named = f"pg_authid derrière la transaction du pid {client.info.backend_pid}"
+        until(lambda: named in " ".join(scene.status()["warnings"]), named)
+
+    assert (scene.status()["leader"], scene.rows()) == (scene.primary, [1, 2])
+
+
+def test_catalog_that_stays_locked(scene):
+    """Its holder is named, and goes to its end."""
+    hold = "BEGIN; LOCK pg_authid; SELECT pg_sleep(35); COMMIT"
+    with ThreadPoolExecutor() as pool:
+        held = pool.submit(scene.sql, scene.primary, hold)
+        scene.wait_problem("tient pg_authid")
+        held.result()
+
+    assert scene.status()["leader"] == scene.primary
+
+
+def test_synchronous_standby_that_opens_no_session(scene):
+    """It streams all the same."""
+    node = scene.standby
+    volumes.within(scene.cluster, node, f": > {volumes.PGDATA}/global/pg_filenode.map")
+
+    until(lambda: node not in dcs.read(scene.cluster).complete, "Plus synchrone")
+    said = scene.task("status", code=1)
+    assert ("pg_filenode.map" in said, "aucun nœud" in said) == (True, True)
+    scene.wait_healthy()
+    assert scene.sql(node, "TABLE public.kept") == "1"
+    assert dcs.read(scene.cluster).complete == [scene.primary, node]
+
+
+def test_damaged_etcd_member(scene):
+    """Its own error, and the command that mends it."""
+    node = scene.etcd_followers[0]
+    containers.stop(scene, node)
+    damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
+    volumes.within(scene.cluster, node, f"{damage} of={volumes.DATA}/etcd/member/snap/db")
+    engine.docker("start", scene.container(node))
+
+    scene.wait_problem(f"{node} ne démarre pas (")
+    assert f"invoke node.rebuild {node}" in scene.task("doctor")
+    scene.task("node.rebuild", node, "--yes")
+
+
+def test_what_expires_or_would_be_emptied(scene):
+    """Said beforehand."""
+    soon = scene.sql(scene.primary, "SELECT now() + interval '3 days'")
+    scene.sql(scene.primary, f"CREATE ROLE interne LOGIN VALID UNTIL '{soon}'")
+    scene.sql(scene.primary, "CREATE ROLE parti LOGIN VALID UNTIL '2020-01-01'")
+    scene.write('CREATE UNLOGGED TABLE "Été" AS SELECT 1; CREATE UNLOGGED TABLE sans_ligne ()')
+    try:
+        doctor, plan = scene.task("doctor"), scene.task("switchover", "--plan")
+        roll = executor.prepare(scene.cluster, Scope(force=True))
+    finally:
+        scene.sql(scene.primary, "DROP ROLE interne, parti")
+        scene.write('DROP TABLE "Été", sans_ligne')
+
+    assert ("interne expire le" in doctor, "parti a expiré" in doctor) == (True, True)
+    for said in (plan, roll.of(Kind.SWITCHOVER)[0].effect):
+        assert ('public."Été"' in said, "sans_ligne" in said) == (True, False)

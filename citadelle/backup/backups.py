@@ -36,7 +36,7 @@ SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A
 """
 # What docker/monitor/archive.py has still to send.
 KEPT = """
-SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f <> 'new';
+SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f ~ '-';
 """
 # Without any segment arriving.
 FLUSH_SECONDS = 60

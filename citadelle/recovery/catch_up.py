@@ -25,7 +25,9 @@ def replay(cluster: Cluster, node: str) -> bool:
     container, reached = cluster.topology.container(node), set[Position]()
     position = closed_replica.position(cluster, node)
     known = timelines.observe(cluster.topology)
-    order = f"rm -f /run/patroni/{FAILED}; echo {_timeline(cluster, position, known)} > {FETCH}"
+    if not (timeline := _timeline(cluster, position, known)):
+        return False
+    order = f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
     lease_end = time.monotonic() + 2 * cluster.settings.patroni_ttl
     try:
         while position not in reached and not (known and position.lsn >= known.lsn):
@@ -45,9 +47,11 @@ def replay(cluster: Cluster, node: str) -> bool:
 
 
 def _timeline(cluster: Cluster, position: Position, known: timelines.Timelines | None) -> int:
-    """Return the last timeline to read; by etcd where the repository cannot tell."""
+    """Return the last timeline to read; 0 when nobody can tell."""
     if known and not known.rivals:
         leads_there = position.lsn <= known.ends.get(position.timeline, -1)
         return known.current if leads_there else position.timeline
-    ended = [int(row[0]) for row in json.loads(dcs.read(cluster).texts.get("history") or "[]")]
-    return max(position.timeline, max(ended, default=0) + 1)
+    keys = dcs.read(cluster)
+    ended = [int(row[0]) for row in json.loads(keys.texts.get("history") or "[]")]
+    # Patroni does not note which number came after the last that ended.
+    return 0 if position.timeline in ended else position.timeline

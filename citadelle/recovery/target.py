@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -33,6 +34,7 @@ def archive_all(cluster: Cluster, to: datetime | None) -> bool:
         CitadelleError: when it cannot, and the moment is in what still waits.
     """
     if not (leader := Patroni(cluster).leader()):
+        _warn_of_kept(cluster)
         return False
     try:
         backups.flush_whole(cluster)
@@ -44,6 +46,17 @@ def archive_all(cluster: Cluster, to: datetime | None) -> bool:
         console.print(f"[yellow]⚠[/] Le dépôt n'a pas tout ce que {leader} a écrit{since}.")
         return False
     return True
+
+
+def _warn_of_kept(cluster: Cluster) -> None:
+    """Name the replicas that have WAL which the repository lacks: without a primary, it stays."""
+    for node in cluster.pg:
+        with suppress(CitadelleError):
+            if int(postgres.run_sql(cluster.topology, node, backups.KEPT, seconds=10)):
+                console.print(
+                    f"[yellow]⚠[/] {node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
+                    "restauration : le promouvoir perdrait moins (« invoke status »)."
+                )
 
 
 def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:

@@ -153,7 +153,10 @@ def choose(tree: Tree, leader: int = 0) -> Choice:
         return Choice(tree.branch(max(rivals, key=tree.until)), free, rivals=sorted(rivals))
     leaders = {branch.tip, *(one.timeline for one in tree.records)}
     held = leaders.union(*(tree.branch(one).ends for one in leaders))
-    return Choice(branch, free, sorted(one for one in present - held if one > min(leaders)))
+    # Before the first record, a timeline may have been the cluster's until a PITR left it.
+    unknown = [n for n, one in tree.histories.items() if one.restored and n <= min(leaders)]
+    known_from = max(unknown, default=0) if branch.ends else min(leaders)
+    return Choice(branch, free, sorted(one for one in present - held if one > known_from))
 
 
 def _rivals(tree: Tree, branch: Branch) -> set[int]:

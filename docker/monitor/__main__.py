@@ -31,7 +31,7 @@ def _repeat(turn: Callable[[], float], ended: threading.Event) -> None:
                 pause, said = turn(), ""
             except FAILURES as error:  # of etcd or Patroni
                 if not said:
-                    logging.info("%s : %s", turn.__qualname__, error)
+                    logging.info("%s", error)
                 pause, said = RETRY_SECONDS, repr(error)
             time.sleep(pause)
     except Exception:

@@ -8,7 +8,6 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +26,7 @@ PERIOD_SECONDS, STANDBY_SECONDS = 2.0, 10.0
 # For so long none of the missing segments must have arrived: while a node is absent, while one may
 # still be a primary (beyond pgBackRest's protocol-timeout), and for what the primary has skipped.
 ABSENT_SECONDS, FORMER_SECONDS, SKIPPED_SECONDS = 10, 25, 120
-LOCK_SECONDS, WORKERS = 60, 4
+LOCK_SECONDS = 60
 
 
 class Archive:
@@ -111,10 +110,8 @@ class Archive:
         try:
             taken = self.call("/kv/txn", {"compare": absent, "success": [{"request_put": lock}]})
             files = self._missing(files) if taken.get("succeeded") else []
-            with ThreadPoolExecutor(WORKERS) as pool:
-                while files and self.call("/lease/keepalive", lease)["result"].get("TTL"):
-                    [*pool.map(_push, {p.name[:24]: p for p in files[:WORKERS]}.values())]
-                    del files[:WORKERS]
+            while files and self.call("/lease/keepalive", lease)["result"].get("TTL"):
+                _push(files.pop(0))
         finally:
             self.call("/lease/revoke", lease)
 

@@ -79,6 +79,9 @@ class History:
         with self.node.connect() as connection:
             own = int(connection.execute(TIMELINE).fetchall()[0]["timeline"], 16)
         last = max(records(names), default=Record(0, 0, 0))
+        if last.timeline > own:  # as on a lost site that has come back with its own quorum
+            logging.warning("la timeline %s a succédé à celle de ce primaire", last.timeline)
+            return
         there = {int(name[:8], 16) for name in names if HISTORY.fullmatch(name)}
         numbers = (n for n in (own, highest, last.highest, *there) if n <= own + MOST_SKIPPED)
         self._note(keys, highest := max(numbers))

@@ -7,12 +7,14 @@ only waits itself, it is cancelled; who holds a lock is named, and left alone.
 from __future__ import annotations
 
 import logging
+import os
 import re
+import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
 
-from monitor.node import Connection
+from monitor.node import PGDATA, Connection
 from monitor.probe import Probe
 
 PERIOD_SECONDS = 1.0
@@ -42,7 +44,7 @@ class Locks:
         self._names: dict[int, str] = {}
         self._connection: Connection | None = None
         self._holder = self._cancelled = ""
-        self._seen = self._relieved = -float(SHOWN_SECONDS)
+        self._seen = self._written = self._relieved = -float(SHOWN_SECONDS)
 
     def _late(self) -> bool:
         return time.monotonic() > self.probe.passed + LATE_SECONDS
@@ -53,6 +55,11 @@ class Locks:
             with suppress(OSError):
                 if LOGIN_WAITS.match(title.read_bytes()):
                     self._seen = time.monotonic()
+        if time.monotonic() < self._seen + SEEN_SECONDS:  # its holder may hang on the disk
+            with tempfile.TemporaryFile(dir=PGDATA / "pg_wal", buffering=0) as file:
+                file.write(b"\0")
+                os.fdatasync(file.fileno())
+            self._written = time.monotonic()
         return PERIOD_SECONDS
 
     def relieve(self, connection: Connection) -> None:
@@ -77,7 +84,7 @@ class Locks:
 
     def holder(self) -> str:
         """Return what logins wait for now, in French; empty when they do not."""
-        waits = self._late() and time.monotonic() < self._seen + SEEN_SECONDS
+        waits = self._late() and time.monotonic() < min(self._seen, self._written) + SEEN_SECONDS
         return (self._holder or "un catalogue est verrouillé") if waits else ""
 
     def cancelled(self) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import os
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any
 
 import psycopg
 import yaml
+from psycopg.conninfo import make_conninfo
 from psycopg.rows import DictRow, dict_row
 from succession.others import tls
 
@@ -25,6 +27,7 @@ OPTIONS = (
     " -c log_disconnections=off -c pgaudit.log=ddl,role"
 )
 ANSWER_SECONDS = 10
+TRIAL = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)"
 READ_FILES = r"""
 WITH RECURSIVE files (path, folder) AS (
     SELECT '.', true
@@ -97,6 +100,20 @@ class Node:
             except psycopg.errors.InsufficientPrivilege as error:
                 return str(error.diag.message_primary)
         return ""
+
+    def uncopied(self, primary: str) -> str:
+        """Have the primary make a copy for nobody, checksums verified; return its error."""
+        account = dict(self._accounts["replication"])
+        account |= {"user": account.pop("username"), "host": primary, "port": self._port}
+        secret = os.environ | {"PGPASSWORD": account.pop("password")}
+        way = make_conninfo(
+            replication="true", connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account
+        )
+        argv = ["psql", "--no-psqlrc", "--output=/dev/null", f"--command={TRIAL}", way]
+        done = subprocess.run(
+            argv, env=secret, capture_output=True, text=True, errors="replace", check=False
+        )
+        return (" ".join(done.stderr.split())[-200:] or "psql tué") if done.returncode else ""
 
     def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
         """Return the status of a GET to Patroni, or of an ``order``."""

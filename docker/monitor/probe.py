@@ -51,6 +51,7 @@ class Probe:
         self.passes = self.checksum_failures = 0
         self.served = False  # as a primary, at the last pass
         self.passed = time.monotonic()
+        self.waits = False  # the last refusal was that of a server that is full, or not open yet
         # PostgreSQL's error, once it has refused several sessions in a row for its data.
         self.refused, self._refusals = "", 0
         self._last: DictRow = {}
@@ -62,6 +63,7 @@ class Probe:
         try:
             self._try()
         except (OSError, http.client.HTTPException, psycopg.Error) as error:
+            self.waits = bool(BUSY.search(str(error))) or "not yet accepting" in str(error)
             if damage := DAMAGE.search(str(error)):
                 self._refusals += 1
                 self.refused = damage[1][:200] if self._refusals >= REFUSALS else ""
@@ -77,6 +79,7 @@ class Probe:
     def _try(self) -> None:
         self.step = "PostgreSQL n'accepte plus de connexion"
         with self.node.connect(LOGIN_SECONDS) as connection:
+            self.waits = False
             last, self._last = self._last, connection.execute(STATE).fetchall()[0]
             self.checksum_failures = self._last["checksum_failures"]
             if self._last["flushed"] == last.get("flushed"):

@@ -22,7 +22,7 @@ MOST_WORKERS = 6
 COPIES_A_DAY, DAY_SECONDS = 4, 86400
 # Until Patroni says in etcd that it copies.
 CLAIM_SECONDS = 60
-COPYING = "creating replica"
+COPYING, ANOTHER = "creating replica", "un autre nœud se recopie d'abord"
 
 
 class Repair:
@@ -50,8 +50,8 @@ class Repair:
         else:
             self._stuck += PERIOD_SECONDS
             if self.replica.refuses():
-                self.replica.resign()
-            if self._advances():
+                self.replica.resign()  # that it replays is no progress
+            elif self._advances():
                 self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
                 self.doing = self.doing or "recherche du WAL manquant"
@@ -111,8 +111,12 @@ class Repair:
             return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
         if reason := self._worth_keeping(keys):
             return reason
-        if _copying(keys) or not self._claim(keys, [*made, time.time()]):
-            return "un autre nœud se recopie d'abord"
+        # Reading the source may have taken hours.
+        if not self.replica.broken():
+            return "il suit de nouveau"
+        now = read(self.call, self.prefix, certain=True)
+        if _copying(now) or not self._claim(keys, [*made, time.time()]):
+            return ANOTHER
         copied = self.replica.copy(keys.primary, delta=step == DELTA)
         return "" if copied else "Patroni refuse de le recopier"
 
@@ -125,6 +129,8 @@ class Repair:
             return "il est encore le réplica synchrone"
         if keys.json(f"health/{keys.primary}").get("checksum_failures"):
             return f"{keys.primary} a des pages abîmées, peut-être intactes ici"
+        if _copying(keys):
+            return ANOTHER
         error = self.replica.unreadable(keys.primary)
         return error and f"{keys.primary} ne se laisse pas copier ({error})"
 

@@ -106,7 +106,7 @@ class Replica:
             return False
         if not now:
             # Without a session: it waits for a transaction of the primary to end, or for a lock.
-            return _streams()
+            return bool(self.probe.waits or self.readers.locks.holder()) and _streams()
         if now.get("paused"):  # by the superuser
             return True
         if not now.get("receiver") or now["receiver"] != last.get("receiver"):
@@ -200,7 +200,7 @@ class Replica:
     def unreadable(self, primary: str) -> str:
         """Return why a copy of the primary would fail, once the data here are gone."""
         try:
-            return Node().unreadable(primary, relations=True)
+            return Node().unreadable(primary, relations=True) or Node().uncopied(primary)
         except psycopg.Error as error:
             return " ".join(str(error).split())[-120:]
 

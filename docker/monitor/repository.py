@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,6 +14,8 @@ from monitor.node import PGDATA
 
 # pgBackRest's exit codes: no WAL, another cluster's, unlike the segment that is there.
 REFUSALS = (29, 44, 45, 46)
+# It takes one sender at a time.
+LOCKED, LOCKED_SECONDS, RETRY_SECONDS = 50, 30, 0.2
 
 
 class RefusedError(OSError):
@@ -21,7 +24,12 @@ class RefusedError(OSError):
 
 def _run(*words: str) -> str:
     argv = ["pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", "--stanza=main", *words]
-    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+    deadline = time.monotonic() + LOCKED_SECONDS
+    while True:
+        done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+        if done.returncode != LOCKED or time.monotonic() > deadline:
+            break
+        time.sleep(RETRY_SECONDS)
     if done.returncode:
         kind = RefusedError if done.returncode in REFUSALS else OSError
         raise kind(" ".join((done.stdout + done.stderr).split())[-200:])

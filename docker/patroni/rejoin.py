@@ -45,8 +45,11 @@ def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
 
 
 def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
-    _archive(rewind)
-    return _rewind(rewind, source)
+    from monitor.rewind import common_wal_kept  # noqa: PLC0415  # as above
+
+    with common_wal_kept():
+        _archive(rewind)
+        return _rewind(rewind, source)
 
 
 Rewind._archive_ready_wals = Rewind.cleanup_archive_status = lambda _: None

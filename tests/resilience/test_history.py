@@ -14,6 +14,7 @@ from citadelle.prove import restoration
 from citadelle.prove.chaos import containers, drills
 from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.mixed import verdict
+from citadelle.prove.mixed.workload import SPREAD_CHECKPOINT
 from citadelle.recovery import failback, promote, target
 from tests.resilience._scene import until
 
@@ -120,6 +121,24 @@ def test_failover_while_the_repository_is_away(scene, holder):
 
     assert verdict.archive(scene.cluster, known) == []
     assert restored(scene) == 41
+
+
+@pytest.mark.slow
+def test_rewind_behind_a_long_checkpoint(scene):
+    """Replay starts many segments before the checkpoint's record; the others recycle them."""
+    since = datetime.now(UTC)
+    scene.write("CREATE TABLE dirty AS SELECT generate_series(1, 500000)")
+    scene.sql(scene.primary, SPREAD_CHECKPOINT)
+    ended = "SELECT checkpoint_lsn - redo_lsn > 2^26 FROM pg_control_checkpoint()"
+    containers.kill(scene, "backup1")
+    until(lambda: scene.sql(scene.primary, SEGMENT + ended).endswith("t"), "Checkpoint")
+    containers.kill(scene, scene.primary)
+    scene.wait_promoted(scene.standby)
+    engine.docker("start", scene.container(scene.primary))
+
+    until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    scene.write("DROP TABLE dirty")
+    assert "réparation :" not in scene.log(scene.primary, since)
 
 
 @pytest.mark.slow

@@ -90,6 +90,12 @@ def test_synchronous_standby_that_opens_no_session(scene):
     until(lambda: node not in dcs.read(scene.cluster).complete, "Plus synchrone")
     said = scene.task("status", code=1)
     assert ("pg_filenode.map" in said, "aucun nœud" in said) == (True, True)
+
+    def repaired_under_writes():
+        scene.write("UPDATE kept SET n = 1")
+        return node in dcs.read(scene.cluster).complete
+
+    until(repaired_under_writes, "Réparé")
     scene.wait_healthy()
     assert scene.sql(node, "TABLE public.kept") == "1"
     assert dcs.read(scene.cluster).complete == [scene.primary, node]

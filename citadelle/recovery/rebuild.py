@@ -17,7 +17,9 @@ from citadelle.observe import copying, journal, words
 from citadelle.recovery import etcd_repair
 
 STOP_SECONDS, LOOK_SECONDS = 60, 5
-TRIAL = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)"
+# Without WAL it would wait for the repository; that this WAL is gone by the end says nothing.
+TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
+WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 # pg_control first: what an interruption leaves cannot be started.
 WIPE = (
     f"{volumes.OWN}; rm -f {volumes.PGDATA}/global/pg_control; "
@@ -119,8 +121,8 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
 def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
     """Have the primary make the copy for nobody; CitadelleError with the file that ends it."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    argv = [*postgres.psql_argv(topology), f"--username={cluster.settings.replicator_user}"]
-    argv += ["--dbname=replication=true", "--output=/dev/null", f"--command={TRIAL}"]
+    argv = [*TRIAL, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
+    argv.append(f"--username={cluster.settings.replicator_user}")
     pool = ThreadPoolExecutor(1)
     work = pool.submit(
         engine.execute, topology.container(leader), *argv, seconds=copying.COPY_SECONDS
@@ -131,6 +133,8 @@ def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
     try:
         work.result()
     except CitadelleError as error:
+        if WAL_GONE.match(str(error)):
+            return
         said = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
         raise CitadelleError(
             f"{leader} ne se laisse pas copier ({said or error}). Sortez un fichier étranger de "

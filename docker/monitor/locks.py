@@ -19,7 +19,7 @@ from monitor.probe import Probe
 
 PERIOD_SECONDS = 1.0
 # Since the probe last passed; how long a sighting holds; how long a cancellation is shown.
-LATE_SECONDS, SEEN_SECONDS, SHOWN_SECONDS = 5, 5, 3600
+LATE_SECONDS, SEEN_SECONDS, SHOWN_SECONDS = 4, 5, 3600
 LOGIN_WAITS = re.compile(rb"postgres: \S+ \S+ postgres \[local\] (authentication|startup) waiting")
 # No view, nor regclass: they would read the catalogs in question. A session that logs in has no
 # database yet. Of the statement only its first word, which holds no secret.

@@ -6,6 +6,7 @@ import base64
 import http.client
 import json
 import os
+import re
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -27,7 +28,9 @@ OPTIONS = (
     " -c log_disconnections=off -c pgaudit.log=ddl,role"
 )
 ANSWER_SECONDS = 10
-TRIAL = "BASE_BACKUP (TARGET 'blackhole', CHECKPOINT 'fast', WAIT false)"
+# Without WAL it would wait for the repository; that this WAL is gone by the end says nothing.
+TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
+WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 READ_FILES = r"""
 WITH RECURSIVE files (path, folder) AS (
     SELECT '.', true
@@ -106,14 +109,14 @@ class Node:
         account = dict(self._accounts["replication"])
         account |= {"user": account.pop("username"), "host": primary, "port": self._port}
         secret = os.environ | {"PGPASSWORD": account.pop("password")}
-        way = make_conninfo(
-            replication="true", connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account
-        )
-        argv = ["psql", "--no-psqlrc", "--output=/dev/null", f"--command={TRIAL}", way]
+        way = make_conninfo(connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account)
+        argv = [*TRIAL, f"--dbname={way}"]
         done = subprocess.run(
             argv, env=secret, capture_output=True, text=True, errors="replace", check=False
         )
-        return (" ".join(done.stderr.split())[-200:] or "psql tué") if done.returncode else ""
+        if not done.returncode or WAL_GONE.match(done.stderr):
+            return ""
+        return " ".join(done.stderr.split())[-200:] or f"code {done.returncode}"
 
     def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
         """Return the status of a GET to Patroni, or of an ``order``."""

@@ -93,7 +93,7 @@ def test_first_primary_is_in_the_preferred_datacentre(cluster: Cluster) -> None:
     """The node that makes the cluster is never a remote one, however fast it starts."""
     leader = Patroni(cluster).leader()
     assert leader is not None
-    assert not cluster.topology.is_remote(leader)
+    assert leader == max(cluster.pg, key=cluster.topology.priority)
 
 
 def test_every_port_changed_at_once(cluster: Cluster) -> None:

@@ -30,9 +30,10 @@ SET synchronous_commit = local;
 SELECT pg_current_xact_id() IS NULL;
 SELECT pg_walfile_name(pg_switch_wal());
 """
-# Not a history file between two.
-LAST = """
-SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$';
+# Not by pg_stat_archiver, whose last file may be a backup's label.
+WAITING = """
+SELECT count(*) FROM pg_ls_archive_statusdir()
+WHERE name ~ '^[0-9A-F]+.ready$' AND left(name, 24) COLLATE "C" <= '{}';
 """
 # What docker/monitor/archive.py has still to send.
 KEPT = """
@@ -230,9 +231,8 @@ def flush(cluster: Cluster) -> str:
     segment = postgres.run_sql(topology, leader, SWITCH).split()[-1]
 
     def missing() -> str | None:
-        last = postgres.run_sql(topology, leader, LAST).strip()
-        if last < segment:
-            return f"dernier segment arrivé : {last or 'aucun'}"
+        if (left := postgres.run_sql(topology, leader, WAITING.format(segment)).strip()) != "0":
+            return f"segments en attente : {left}"
         kept = postgres.run_sql(topology, leader, KEPT).strip()
         return None if kept == "0" else f"segments de l'ancien primaire à envoyer : {kept}"
 

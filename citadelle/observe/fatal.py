@@ -22,10 +22,11 @@ TEXT = re.compile(
     r"(?:^panic: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: |\bP00 +ERROR: |pg_\w+: error: "
     r"|^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
 )
-# What follows from another error, or from an ordinary start or stop.
+# What follows from another error, or from a start, a stop or a lost primary.
 ORDINARY = re.compile(
     "the database system is|administrator command|Fatal errors found|postmaster exit"
-    "|Error\\(s\\) found"
+    "|Error\\(s\\) found|Connection refused|No route to host|timed out|timeout|EOF detected"
+    "|closed the connection|closed unexpectedly|end-of-streaming"
 )
 REMEDIES = (
     ("No space left|quota exceeded", "faites de la place sur son disque"),

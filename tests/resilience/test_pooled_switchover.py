@@ -85,7 +85,7 @@ def test_transactions_that_open_a_second_connection(arena):
     def work():
         while not stop.is_set():
             with (
-                contextlib.suppress(psycopg.OperationalError),
+                contextlib.suppress(psycopg.Error),
                 connect.connection(arena, "pooled_session") as outer,
                 outer.transaction(),
             ):

@@ -152,7 +152,10 @@ def doctor(_c: Context) -> None:
         if not seen.leader:
             why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
-        found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
+        try:
+            found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
+        except CitadelleError as error:
+            raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
         unkept = kept_images.warnings(cluster) if cluster.topology.backup else ()
         doctor_.show([*found, *(doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept)])
 

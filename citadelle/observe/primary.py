@@ -13,6 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
+from citadelle.databases.loader import LOADER
 from citadelle.model.topology import Topology
 
 LOOK_SECONDS, SHOWN = 6, 5
@@ -23,11 +24,12 @@ SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::t
 FROM pg_stat_get_backend_idset() AS id, pg_stat_get_backend_subxact(id), pg_stat_activity
 WHERE subxact_overflowed AND pid = pg_stat_get_backend_pid(id) AND xact_start IS NOT NULL;
 """
-EXPIRING = """
+EXPIRING = f"""
 SELECT coalesce(json_agg(json_build_array(rolname, extract(epoch FROM rolvaliduntil))
   ORDER BY rolvaliduntil), '[]')
-FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days';
-"""
+FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days'
+  AND rolname <> '{LOADER}';
+"""  # noqa: S608  # a constant
 UNREADABLE = (
     "find -L /var/lib/citadelle/pgdata -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ from decimal import Decimal
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
-from citadelle.base.progress import console, plain, wait_until
+from citadelle.base.progress import console, plain
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
@@ -114,13 +115,13 @@ def await_overflowed(cluster: Cluster, node: str, patience: Patience) -> None:
     why = f"Redémarré, {node} resterait fermé jusqu'à leur fin (plus de 64 savepoints) :\n{named}"
     console.print(f"  Transactions attendues. {plain(why)}")
     delay = patience.wait if patience.terminate_after is None else patience.terminate_after
-    try:
-        wait_until(lambda: "en cours" if find().keys() & first else None, "Transactions", delay)
-    except CitadelleError:
-        if patience.terminate_after is None:
-            advice = "Relancez après, ou voyez --wait et --terminate-after."
-            raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}") from None
-        terminate(cluster, first.values())
+    deadline = time.monotonic() + delay
+    while (left := find().keys() & first) and time.monotonic() < deadline:
+        time.sleep(SEEN_SECONDS)  # until they end; a failed look must not end the wait early
+    if left and patience.terminate_after is None:
+        advice = "Relancez après, ou voyez --wait et --terminate-after."
+        raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}")
+    terminate(cluster, (first[key] for key in left))
 
 
 def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:

@@ -67,17 +67,17 @@ def drilled(topology: Topology, when: datetime, seconds: float, problems: Sequen
     engine.execute(jobs(topology), *KEEPER, *words, seconds=LOOK_SECONDS)
 
 
-def damaged_nodes(topology: Topology) -> list[str]:
+def damaged_nodes(topology: Topology, seconds: float = LOOK_SECONDS) -> list[str]:
     """Return the nodes on which a backup has read a damaged page, if the repository answers."""
     try:
-        return [*state(topology, LOOK_SECONDS).get("damaged_nodes", ())] if topology.backup else []
+        return [*state(topology, seconds).get("damaged_nodes", ())] if topology.backup else []
     except CitadelleError:
         return []
 
 
 def rebuilt(topology: Topology, node: str) -> None:
     """Let backups read a node again."""
-    if node in damaged_nodes(topology):
+    if node in damaged_nodes(topology, READ_SECONDS):
         engine.execute(jobs(topology), *KEEPER, "rebuilt", node, seconds=LOOK_SECONDS)
 
 

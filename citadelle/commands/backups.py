@@ -38,8 +38,8 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
             raise CitadelleError(f"Sorte inconnue : {kind} (connues : {', '.join(BACKUP_TYPES)}).")
         with Steps().step(f"Sauvegarde {kind}") as tell:
             backups.take(cluster, BACKUP_TYPES[kind], tell, attach=True)
-        found = repository.observe(cluster.topology, seconds=pgbackrest.READ_SECONDS)
-        flawed = backups.damage(found) if found and found.backups[-1].error else ()
+        found = repository.read(pgbackrest.state(cluster.topology))
+        flawed = backups.damage(found) if found.backups[-1].error else ()
         _judge([*backups.damaged_nodes(cluster.topology, found), *flawed])
 
 

@@ -58,8 +58,8 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
             yield f"{node} se répare seul : {health['repair']}"
         if what := health.get("cancelled"):
             yield (
-                f"{node} : un ordre a été annulé, dont l'attente d'un verrou bloquait toute "
-                f"connexion ; {what}. Relancez-le après elle"
+                f"{node} : {what}, et bloquait toute nouvelle connexion. Il a été annulé : "
+                "relancez-le à la fin de cette transaction"
             )
 
 

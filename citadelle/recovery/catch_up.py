@@ -35,7 +35,7 @@ def replay(cluster: Cluster, node: str) -> bool:
             if dcs.read(cluster).texts.get("leader", node) == node or time.monotonic() > lease_end:
                 reached.add(position)
             engine.execute(container, "sh", "-c", order)
-            time.sleep(FETCH_SECONDS)
+            time.sleep(FETCH_SECONDS)  # PostgreSQL asks for the archive at its own pace
             position = closed_replica.position(cluster, node)
             if FAILED in engine.execute(container, "ls", "/run/patroni").split():
                 return False

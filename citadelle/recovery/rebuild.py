@@ -96,9 +96,9 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
     # A copy under way is waited for, not begun again.
     if not _copied(dcs.read(cluster), node):
         confirmed()
-        _source(cluster, node)
-        with steps.step("Le primaire se lit en entier, sommes de contrôle comprises") as tell:
+        with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as tell:
             _read_source(cluster, tell)
+        _source(cluster, node)  # that may have taken hours, and this node been promoted
         with steps.step(f"{node} arrêté, ses données effacées"):
             _wipe(cluster, node)
     with steps.step(f"{node} se recopie") as tell:
@@ -119,7 +119,7 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
 
 
 def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
-    """Have the primary make the copy for nobody; CitadelleError with the file that ends it."""
+    """Run a base backup that is discarded; CitadelleError with the file that ends it."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     argv = [*TRIAL, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
     argv.append(f"--username={cluster.settings.replicator_user}")

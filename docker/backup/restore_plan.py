@@ -62,7 +62,7 @@ def plan(
     found = _best(usable if fallback else usable[-1:], partial(_from, known, tree, branch, target))
     if not found:
         raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
-    return found | {"target": target, "branch": branch.tip, "free": choice.free}
+    return found | {"target": target, "free": choice.free}
 
 
 def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:

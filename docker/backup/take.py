@@ -73,7 +73,7 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
     failure: AttemptError | None = None
     flawed: list[str] = []
     for options in sources():
-        time.sleep(RETRY_SECONDS if failure else 0)
+        time.sleep(RETRY_SECONDS if failure else 0)  # a failover may be under way
         if retention.full():
             retention.expire()
         integrity.check()

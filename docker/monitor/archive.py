@@ -90,7 +90,7 @@ class Archive:
             before, changed = since.get(earlier, ([], now))
             changed = changed if before and {*before} <= {*group} else now
             self._since[earlier] = group, changed
-            late += [path for path in group if path in before and now - changed >= seconds]
+            late += before if now - changed >= seconds else []
         return late
 
     def _patience(self, keys: Keys) -> float:

@@ -105,7 +105,7 @@ class Node:
         return ""
 
     def uncopied(self, primary: str) -> str:
-        """Have the primary make a copy for nobody, checksums verified; return its error."""
+        """Run a base backup that is discarded, checksums verified; return its error."""
         account = dict(self._accounts["replication"])
         account |= {"user": account.pop("username"), "host": primary, "port": self._port}
         secret = os.environ | {"PGPASSWORD": account.pop("password")}

@@ -112,9 +112,9 @@ class Repair:
         if reason := self._worth_keeping(keys):
             return reason
         # Reading the source may have taken hours.
-        if not self.replica.broken():
-            return "il suit de nouveau"
         now = read(self.call, self.prefix, certain=True)
+        if not (self.replica.broken() and self._timeline(now)):
+            return "le cluster a changé pendant la lecture du primaire"
         if _copying(now) or not self._claim(keys, [*made, time.time()]):
             return ANOTHER
         copied = self.replica.copy(keys.primary, delta=step == DELTA)

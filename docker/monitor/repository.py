@@ -29,7 +29,7 @@ def _run(*words: str) -> str:
         done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
         if done.returncode != LOCKED or time.monotonic() > deadline:
             break
-        time.sleep(RETRY_SECONDS)
+        time.sleep(RETRY_SECONDS)  # until the other sender is done
     if done.returncode:
         kind = RefusedError if done.returncode in REFUSALS else OSError
         raise kind(" ".join((done.stdout + done.stderr).split())[-200:])

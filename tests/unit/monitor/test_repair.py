@@ -97,6 +97,14 @@ def test_no_copy_without_evidence_and_a_source(seen):
     assert node.repair.blocked
 
 
+def test_pause_while_the_source_is_read():
+    """That takes hours on a large cluster."""
+    node = Stuck()
+    node.unreadable = lambda _: node.etcd.put("config", CONFIG | {"pause": True}) or ""
+
+    assert node.wait() == ["fetch", "restart"]
+
+
 def test_wal_disk(monkeypatch, tmp_path):
     """The copy of the WAL to it is work in progress; when it is full, no repair would help."""
     info = {"name": "python3", "status": "sleeping", "create_time": 0}

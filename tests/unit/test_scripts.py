@@ -98,3 +98,18 @@ def test_what_builds_patronictl_is_pinned_too(tmp_path: Path) -> None:
     calls = (tmp_path / "pip").read_text().splitlines()
     assert all("--require-hashes" in call for call in calls)
     assert all("--only-binary" in call or "--no-build-isolation" in call for call in calls)
+
+
+def test_activated_environment_is_rebuilt(tmp_path):
+    """After a new lock, by another Python than its own."""
+    for folder in (".venv/bin", "bin"):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "python3.13").write_text(PYTHON)
+        (tmp_path / folder / "python3.13").chmod(0o755)
+    for name in ("bootstrap", "requirements.lock"):
+        (tmp_path / name).write_bytes((ROOT / name).read_bytes())
+    options = {"PATH": f"{tmp_path}/.venv/bin:{tmp_path}/bin:{PATH}", "CITADELLE_NO_ENGINE": "1"}
+    done = run("bash", "./bootstrap", "true", cwd=tmp_path, **options)
+
+    assert done.returncode == 0, done.stderr
+    assert "--require-hashes" in (tmp_path / "pip").read_text()

@@ -17,6 +17,7 @@ import httpx
 
 from citadelle.apply import disks, lifecycle, pause, sessions, switchover, transactions, volumes
 from citadelle.apply.actions import Action, Kind
+from citadelle.apply.defaults import DRAIN_SECONDS
 from citadelle.apply.drain import HELD_SECONDS, Wait
 from citadelle.apply.lifecycle import STOP_SECONDS
 from citadelle.apply.pause import PAUSE_SECONDS, Pause
@@ -33,9 +34,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import console_word
 
-# How long clients may take to leave a pooler by themselves, in seconds (`--drain`).
-DRAIN_SECONDS = 30
-# Then connections idle for so long are closed, ever shorter (seconds), while there are any: an
+# After `--drain`, connections idle for so many seconds are closed, while there are any: an
 # application's pool sees that its idle connection is closed and opens another one, without an
 # error. A client that sends its next request just then sees one, so the stages stay far below
 # what applications breathe between two transactions: at 20 ms, clients with a pause of 20 ms

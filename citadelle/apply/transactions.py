@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 
+from citadelle.apply.defaults import WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import console, plain
@@ -18,7 +19,6 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import entry
 from citadelle.observe.primary import OVERFLOWED
 
-WAIT_SECONDS = 120
 # From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
 SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
 ANSWER_SECONDS = 10

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import difflib
 import gc
@@ -71,16 +72,13 @@ class Operator(Program):
         program.call(self.typed, self._words())
 
     def load_collection(self) -> None:
-        """Import tasks.py, and with it nearly all that any command needs."""
+        """Import tasks.py; each task imports its own code when it runs."""
         # httpx goes on without its own command line, which would import click and pygments.
         sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]  # None: ImportError
         # Modules live as long as the process: the collector would walk them again and again.
-        gc.disable()
-        try:
-            super().load_collection()
-        finally:
-            gc.freeze()
-            gc.enable()
+        gc.set_threshold(100_000)
+        atexit.register(gc.freeze)
+        super().load_collection()
 
     def parse_tasks(self) -> None:
         """Read the tasks and their options."""

@@ -5,9 +5,7 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle import pki
 from citadelle.base.progress import Steps
-from citadelle.clients import engine
 from citadelle.commands.shared import current_cluster, operator
 
 RESUME = "relancez la même commande, qui reprend où elle en était"
@@ -35,6 +33,7 @@ def airgap_rpms(
 ) -> None:
     """Choisir et prendre les RPM d'une machine RHEL."""
     from citadelle.airgap import dnf, rpms
+    from citadelle.clients import engine
     from citadelle.deploy import image_build
 
     with operator(RESUME):
@@ -49,7 +48,9 @@ def airgap_rpms(
 @task(name="wheels", help={"to": "Dossier où écrire, à la place de dist/wheels."})
 def airgap_wheels(_c: Context, to: str = "") -> None:
     """Prendre les paquets Python (wheels) pour des machines sans Internet."""
+    from citadelle import pki
     from citadelle.airgap import wheels
+    from citadelle.clients import engine
 
     with operator(RESUME):
         cluster = current_cluster()
@@ -71,7 +72,9 @@ def airgap_export(
     _c: Context, to: str = "", only: str = "", tar: bool = False, key: str = ""
 ) -> None:
     """Faire le bundle signé qui part sur la machine sans Internet."""
+    from citadelle import pki
     from citadelle.airgap import export
+    from citadelle.clients import engine
 
     with operator(RESUME):
         cluster = current_cluster()

@@ -7,13 +7,9 @@ from pathlib import Path
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, current_cluster, operator, warn
-from citadelle.pki import policy
-from citadelle.pki.site import folder, imports, requests, service
-from citadelle.pki.site.folder import PLANES, Folder
 
 PLANE = {"plane": "« server » (5000, 5001, 6432) ou « admin » (les pages) ; les deux sinon."}
 APPLY = "« invoke plan » montre la suite, « invoke up » l'applique ; refaites ensuite le coffre."
@@ -35,6 +31,8 @@ def certs_request(
 
     Rien ne change dans le cluster, et les clés restent dans build/pki. Voir docs/autorite.md.
     """
+    from citadelle.pki.site import folder, requests
+
     with operator("relancez la même commande"), alone("certs"):
         cluster, planes = current_cluster(), _planes(plane)
         target = Path(to) if to else cluster.home.build / "demandes"
@@ -57,6 +55,10 @@ def certs_import(_c: Context, file: list[str]) -> None:
 
     Dans n'importe quel ordre ; au moindre défaut, rien n'est écrit. « invoke up » les livre.
     """
+    from citadelle import pki
+    from citadelle.pki import policy
+    from citadelle.pki.site import imports
+
     with operator("relancez la même commande"), alone("certs"):
         if not file:
             raise CitadelleError("--file : donnez les certificats signés, et leur chaîne.")
@@ -79,6 +81,10 @@ def certs_revert(_c: Context, plane: str = "") -> None:
 
     Les clés restent : les mêmes certificats du site peuvent être importés de nouveau.
     """
+    from citadelle import pki
+    from citadelle.pki.site import folder, service
+    from citadelle.pki.site.folder import Folder
+
     with operator("relancez la même commande"), alone("certs"):
         cluster = current_cluster()
         every = (Folder(cluster.home, one) for one in _planes(plane))
@@ -91,6 +97,8 @@ def certs_revert(_c: Context, plane: str = "") -> None:
 
 
 def _planes(named: str) -> tuple[str, ...]:
+    from citadelle.pki.site.folder import PLANES
+
     if named and named not in PLANES:
         raise CitadelleError(f"--plane {named} : seuls {' et '.join(PLANES)} sont vus du site.")
     return (named,) if named else PLANES

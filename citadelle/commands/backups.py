@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.backup import backups, drilled, export, fetch, mirror, repository, vault
-from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import pgbackrest
-from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import alone, current_cluster, moment, operator, warn
-from citadelle.model.cluster import Cluster
 from citadelle.model.planning import BACKUP_TYPES
+
+if TYPE_CHECKING:
+    from citadelle.backup import repository
+    from citadelle.model.cluster import Cluster
 
 GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
 
@@ -31,6 +31,9 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 
     Exemple : invoke backup --kind complète
     """
+    from citadelle.backup import backups, repository
+    from citadelle.clients import pgbackrest
+
     with operator(GOES_ON), alone("backup"):
         cluster = current_cluster()
         backups.require(cluster.topology)
@@ -46,6 +49,10 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 @task(name="list")
 def backup_list(_c: Context) -> None:
     """Montrer les sauvegardes et ce qui peut être restauré."""
+    from citadelle.backup import backups, drilled, mirror, repository
+    from citadelle.clients import pgbackrest
+    from citadelle.clients.patroni import Patroni
+
     with operator():
         cluster = current_cluster()
         backups.require(cluster.topology)
@@ -76,6 +83,9 @@ def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> 
     Ensuite : « invoke up » si PostgreSQL vit encore ; « invoke restore --to dernier » si tout est
     perdu.
     """
+    from citadelle.backup import export, fetch
+    from citadelle.backup.source import Source
+
     with operator(export.RESUME), alone("backup.fetch"):
         cluster = current_cluster()
         if from_.lower() in ("", *fetch.ROLES):
@@ -90,6 +100,8 @@ def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> 
 @task(name="export", help={"to": "Dossier, sur le disque amovible."})
 def backup_export(_c: Context, to: str = "") -> None:
     """Écrire les sauvegardes, chiffrées, et les images sur un disque amovible."""
+    from citadelle.backup import export, vault
+
     with operator(export.RESUME), alone("backup.export"):
         if not to.strip():
             raise CitadelleError("--to : nommez un dossier.")
@@ -105,6 +117,10 @@ def backup_export(_c: Context, to: str = "") -> None:
 @task(name="check")
 def backup_check(_c: Context) -> None:
     """Vérifier l'archivage, les fichiers et les copies ; code 1 si quelque chose manque."""
+    from citadelle.backup import backups, mirror, repository
+    from citadelle.clients import pgbackrest
+    from citadelle.clients.patroni import Patroni
+
     with operator():
         cluster, steps = current_cluster(), Steps()
         topology = cluster.topology
@@ -125,6 +141,9 @@ def backup_check(_c: Context) -> None:
 @task(name="verify")
 def backup_verify(_c: Context) -> None:
     """Relire toutes les sauvegardes et tout le WAL ; code 1 si quelque chose est abîmé."""
+    from citadelle.backup import backups, repository
+    from citadelle.clients import pgbackrest
+
     with operator(GOES_ON):
         cluster = current_cluster()
         backups.require(cluster.topology)
@@ -137,6 +156,8 @@ def backup_verify(_c: Context) -> None:
 
 def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str]:
     """Return what needs somebody; a stray timeline that a backup has followed is only shown."""
+    from citadelle.backup import backups
+
     topology = cluster.topology
     problems = [*backups.warnings(topology, found), *backups.damaged_nodes(topology, found)]
     if found:

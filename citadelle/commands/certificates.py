@@ -8,9 +8,6 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle import pki
-from citadelle.apply import applied, executor
-from citadelle.apply.node_restart import Roll
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
@@ -23,14 +20,16 @@ from citadelle.commands.shared import (
     operator,
     warn,
 )
-from citadelle.deploy import services, systemd
-from citadelle.model import env, env_file, rules_places
-from citadelle.observe import show
 
 
 @task(name="issue", default=True, help={"detail": "Une ligne par certificat."})
 def certs(_c: Context, detail: bool = False) -> None:
     """Émettre les certificats absents ou bientôt expirés."""
+    from citadelle import pki
+    from citadelle.deploy import services
+    from citadelle.model import env, env_file, rules_places
+    from citadelle.observe import show
+
     with operator(), alone("certs"):
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
@@ -57,6 +56,10 @@ def certs_renew(_c: Context) -> None:
 
     Rien d'autre n'est appliqué ; chaque port est vérifié par une poignée de main TLS.
     """
+    from citadelle import pki
+    from citadelle.apply import applied, executor
+    from citadelle.apply.node_restart import Roll
+
     with operator("la même commande reprend où elle en était"), alone("certs.renew"):
         cluster = current_cluster()
         pki.fingerprint(cluster.home)  # no authority is made here
@@ -70,6 +73,8 @@ def certs_renew(_c: Context) -> None:
 @task(name="timer", help={"to": "Dossier des unités ; /etc/systemd/system sinon."})
 def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
     """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
+    from citadelle.deploy import systemd
+
     with operator():
         service, timer = systemd.write_renewal(current_cluster(), Path(to))
         console.print(
@@ -82,6 +87,9 @@ def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
 @task(name="list", help={"detail": "Aussi les usages et l'empreinte."})
 def certs_list(_c: Context, detail: bool = False) -> None:
     """Montrer chaque certificat : plan, noms, fin."""
+    from citadelle import pki
+    from citadelle.observe import show
+
     with operator():
         cluster = current_cluster()
         console.print(show.certificates(pki.rows(cluster), detail=detail))
@@ -90,6 +98,8 @@ def certs_list(_c: Context, detail: bool = False) -> None:
 @task(name="check", help={"days": "Signaler ce qui expire dans ce nombre de jours."})
 def certs_check(_c: Context, days: int = Whole(15)) -> None:
     """Contrôler chaînes, noms, clés et dates ; code 1 si un défaut."""
+    from citadelle import pki
+
     with operator():
         cluster = current_cluster()
         found = pki.problems(cluster, days)

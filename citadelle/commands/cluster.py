@@ -8,19 +8,16 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
-from rich.live import Live
 
-from citadelle import pki
-from citadelle.apply import leave, lifecycle, planning, removal, revive
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
-from citadelle.clients import engine
 from citadelle.commands.shared import (
     alone,
     complete_env,
@@ -30,11 +27,10 @@ from citadelle.commands.shared import (
     operator,
     warn,
 )
-from citadelle.deploy import image_build, images, kept_images
-from citadelle.model import env
-from citadelle.model.cluster import Cluster
-from citadelle.observe import doctor as doctor_
-from citadelle.observe import journal, major, show, status, vitals
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
+    from citadelle.observe import status
 
 
 @task(name="env")
@@ -44,6 +40,8 @@ def env_(_c: Context) -> None:
     À un .env existant s'ajoutent à la fin les variables d'une version plus récente, secrets tirés
     au hasard ; celles qui n'existent plus en sortent, et machines.yml reprend ce qu'elles disaient.
     """
+    from citadelle.model import env
+
     with operator(), alone("env"):
         if env.place(home()):
             console.print("machines.yml créé : les machines et leurs nœuds. Relisez-le.")
@@ -57,6 +55,11 @@ def env_(_c: Context) -> None:
 @task
 def build(_c: Context) -> None:
     """Construire les images absentes et montrer leur taille."""
+    from citadelle import pki
+    from citadelle.clients import engine
+    from citadelle.deploy import image_build, images
+    from citadelle.observe import show
+
     with operator(), alone("build"):
         cluster = current_cluster()
         engine.require()
@@ -72,6 +75,8 @@ def start(_c: Context) -> None:
     Après un redémarrage de la machine ; rien d'autre ne change, et ce que quelqu'un a arrêté le
     reste : code 1 alors. docs/exploitation.md donne une unité systemd.
     """
+    from citadelle.apply import revive
+
     with operator(), alone("start"):
         if left := revive.start(current_cluster(), Steps()):
             console.print(f"[red]✘[/] Arrêtés, laissés : {', '.join(left)} (« invoke up »).")
@@ -90,6 +95,8 @@ def fencer(_c: Context) -> None:
 @task
 def down(_c: Context) -> None:
     """Arrêter le cluster ; les données restent."""
+    from citadelle.apply import removal
+
     with operator(), alone("down"), Steps().step("Arrêt"):
         removal.down(current_cluster())
 
@@ -103,6 +110,10 @@ def down(_c: Context) -> None:
 )
 def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") -> None:
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
+    from citadelle import pki
+    from citadelle.apply import removal
+    from citadelle.observe import journal, major
+
     with operator(), alone("destroy"):
         cluster = current_cluster(namesake=True)  # it removes by authority
         name, authority = cluster.name, ca or pki.fingerprint(cluster.home)
@@ -127,6 +138,9 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
 )
 def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     """Montrer nœuds, rôles, retards, adresses ; code 1 si malsain."""
+    from citadelle.apply import planning
+    from citadelle.observe import status
+
     with operator():
         cluster = current_cluster()
         if watch:
@@ -146,6 +160,10 @@ def doctor(_c: Context) -> None:
 
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
     """
+    from citadelle.deploy import kept_images
+    from citadelle.observe import doctor as doctor_
+    from citadelle.observe import status, vitals
+
     with operator():
         cluster = current_cluster()
         seen = status.observe(cluster)
@@ -161,6 +179,8 @@ def doctor(_c: Context) -> None:
 
 
 def _print_status(seen: status.Status, *, as_json: bool) -> None:
+    from citadelle.observe import show
+
     if as_json:
         sys.stdout.write(json.dumps(seen.as_json(), ensure_ascii=False, indent=2) + "\n")
         return
@@ -171,6 +191,10 @@ def _print_status(seen: status.Status, *, as_json: bool) -> None:
 
 
 def _watch(cluster: Cluster) -> None:
+    from rich.live import Live
+
+    from citadelle.observe import show, status
+
     with contextlib.suppress(KeyboardInterrupt), Live(console=console) as live:
         while True:
             live.update(show.cluster(status.observe(cluster)))
@@ -180,6 +204,8 @@ def _watch(cluster: Cluster) -> None:
 @task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1..."})
 def restart(_c: Context, node: str) -> None:
     """Redémarrer un nœud et attendre que le cluster soit sain."""
+    from citadelle.apply import lifecycle
+
     with operator(), alone("restart"), Steps().step(f"Redémarrage de {node}"):
         lifecycle.restart(current_cluster(), node)
 
@@ -193,6 +219,7 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 
     Retirez d'abord sa ligne de machines.yml. Refusé tant que quelque chose dépend de lui.
     """
+    from citadelle.apply import leave, lifecycle
 
     def confirmed() -> None:
         if not yes:
@@ -207,6 +234,8 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})
 def render(_c: Context, node: str = "", file: str = "") -> None:
     """Montrer ce qu'un conteneur lira, secrets masqués."""
+    from citadelle.observe import show
+
     with operator():
         cluster = current_cluster()
         sys.stdout.write(show.rendered(cluster, node, file))

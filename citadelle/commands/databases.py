@@ -3,24 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle import pki
-from citadelle.apply import executor, planning
-from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients.patroni import Patroni
-from citadelle.clients.postgres import run_sql
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
-from citadelle.databases import accounts, declared, extensions, imports, slots, state
-from citadelle.model import catalog_edit, catalog_file, env, quoting, variables
-from citadelle.model.catalog import FILE, Extension
-from citadelle.model.cluster import Cluster
-from citadelle.model.variables import WORKLOAD_DATABASES
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
 
 
 @task(
@@ -51,6 +45,10 @@ def db_add(  # its options
 
     Exemple : invoke db.add synapse --locale C
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import accounts
+    from citadelle.model import variables
+
     with operator("la même commande reprend où elle en était"), alone("db.add"):
         wanted = [word for words in extension or () for word in variables.listed(words)]
         keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
@@ -66,6 +64,8 @@ def db_add(  # its options
 
 def named(name: str) -> str:
     """Return a name as the file would have it; CitadelleError for one that cannot serve."""
+    from citadelle.model import catalog_file
+
     try:
         return catalog_file.name(name)
     except ValueError as problem:
@@ -74,6 +74,14 @@ def named(name: str) -> str:
 
 def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     """Write a database into the file unless it is declared so, and create it."""
+    from citadelle.apply import executor, planning
+    from citadelle.apply.node_restart import Roll
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import declared, state
+    from citadelle.model import catalog_edit
+    from citadelle.model.catalog import FILE
+    from citadelle.model.variables import WORKLOAD_DATABASES
+
     given = {key: value for key, value in keys.items() if value}
     if name in WORKLOAD_DATABASES:
         raise CitadelleError(f"« {name} » est réservé à la charge mixte : prenez un autre nom.")
@@ -114,6 +122,9 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
 
     Sans coupure : --second, puis l'application change de compte, puis sans --second.
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import accounts, declared
+
     with operator():
         cluster = current_cluster()
         if second and reader:
@@ -132,6 +143,8 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
 
 def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:
     """Return the role that a name stands for, and a database that it enters."""
+    from citadelle.model.catalog import FILE
+
     s = cluster.settings
     roles = {role.name: role for role in s.catalog.roles if not (role.group or of_base)}
     if name in roles and s.databases.get(name, name) != name:
@@ -167,6 +180,10 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
 
     Exemple : invoke db.extension vector --base app
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import extensions
+    from citadelle.model.catalog import FILE, Extension
+
     with operator():
         cluster = current_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
@@ -198,6 +215,10 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
 
     Encore dans databases.yml, « invoke up » le recrée à l'instant présent.
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.clients.postgres import run_sql
+    from citadelle.databases import declared, slots, state
+
     with operator():
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
@@ -228,6 +249,9 @@ def db_import(
 
     Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import imports
+
     with operator("une copie commencée continue, et la même commande la suit"):
         cluster = current_cluster()
         if name not in cluster.settings.databases:
@@ -268,6 +292,11 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
 
     ``suffix`` chooses among the poolers' entries for the database.
     """
+    from citadelle import pki
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import accounts
+    from citadelle.model import env, quoting
+
     password, s = env.draw(), cluster.settings
     accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
     tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"

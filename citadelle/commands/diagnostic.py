@@ -5,21 +5,22 @@ from __future__ import annotations
 import sys
 import tempfile
 from datetime import UTC, datetime
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base import files, pages
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import current_cluster, finish, operator, warn
-from citadelle.deploy import containers
-from citadelle.model.cluster import Cluster
-from citadelle.observe import activity, pgbadger, trace
+
+if TYPE_CHECKING:
+    from citadelle.base import pages
+    from citadelle.model.cluster import Cluster
+    from citadelle.observe import pgbadger
 
 KEYS = "F1 en cours, F2 bloquées, F3 bloquantes ; flèches, puis C annule ou K termine ; q quitte."
 THRESHOLD = "log_min_duration_statement"
@@ -36,6 +37,9 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
 
     Sans terminal, les liste une fois. Exemple : invoke top --base app
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import activity
+
     with operator("rien n'a été changé"):
         cluster = current_cluster()
         if node and node not in cluster.pg:
@@ -68,6 +72,10 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
 
     Exemple : invoke pgbadger --since 7j --base app
     """
+    from citadelle.base import pages
+    from citadelle.deploy import containers
+    from citadelle.observe import pgbadger, trace
+
     with operator("aucun rapport n'a été écrit"):
         start, cluster, steps = trace.since(since), current_cluster(), Steps()
         silent = containers.silent(cluster, cluster.pg)
@@ -93,6 +101,8 @@ def _collect(
     cluster: Cluster, nodes: list[str], start: datetime, base: str, lines: IO[bytes], steps: Steps
 ) -> pgbadger.Counts:
     """Spool the nodes' logs; CitadelleError when they have nothing to report on."""
+    from citadelle.observe import pgbadger
+
     counts = pgbadger.Counts()
     for node in nodes:
         with steps.step(f"Journal de {node}"):
@@ -105,6 +115,8 @@ def _collect(
 
 def _head(counts: pgbadger.Counts, start: datetime, base: str, silent: list[str]) -> pages.Head:
     """Say what the report covers; the index, which anybody may read, gets no query."""
+    from citadelle.base import pages
+
     where = f" dans {base}" if base else ""
     without = f", sans {', '.join(silent)}" if silent else ""
     period = f"depuis le {start:%d/%m/%Y à %H:%M} (UTC)"

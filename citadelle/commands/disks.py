@@ -2,27 +2,34 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import disks, lifecycle
 from citadelle.base.numbers import count
 from citadelle.base.progress import console, plain, table
-from citadelle.clients.disks import Store, store
 from citadelle.commands.shared import alone, confirm, current_cluster, operator
-from citadelle.deploy import disks as described
-from citadelle.model.cluster import Cluster
+
+if TYPE_CHECKING:
+    from citadelle.clients.disks import Store
+    from citadelle.model.cluster import Cluster
 
 YES = {"yes": "Ne pas demander de confirmation."}
 
 
 def _stores(cluster: Cluster) -> list[Store]:
+    from citadelle.clients.disks import store
+
     return [store(cluster, machine) for machine in cluster.topology.machines]
 
 
 @task(name="list", default=True)
 def disks_list(_c: Context) -> None:
     """Montrer le disque de chaque volume, et les anciennes copies."""
+    from citadelle.apply import disks
+    from citadelle.deploy import disks as described
+
     with operator():
         cluster, numbers = current_cluster(), ("Mio", "Mio libres")
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
@@ -40,6 +47,8 @@ def disks_list(_c: Context) -> None:
 @task(name="forget", help=YES)
 def disks_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les anciennes copies des volumes déplacés."""
+    from citadelle.apply import disks
+
     with operator(), alone("disks.forget"):
         cluster = current_cluster()
         if not (found := [name for own in _stores(cluster) for name in disks.formers(own)]):
@@ -58,6 +67,7 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
 
     Un disque neuf : le nœud repart vide. Un disque qui a déjà ses données : il les reprend.
     """
+    from citadelle.apply import disks, lifecycle
 
     def confirmed(lines: list[str]) -> None:
         console.print(plain("\n".join(lines)), soft_wrap=True)

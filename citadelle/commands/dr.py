@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
@@ -16,10 +18,9 @@ from citadelle.commands.shared import (
     on_one_machine,
     operator,
 )
-from citadelle.recovery import failback as failback_
-from citadelle.recovery import plan as plan_
-from citadelle.recovery import promote as promote_
-from citadelle.recovery.promote import Ask
+
+if TYPE_CHECKING:
+    from citadelle.recovery.promote import Ask
 
 YES = "Ne pas demander de confirmation."
 RESUME = "la même commande reprend où elle en était"
@@ -55,6 +56,9 @@ def promote(
     Montre d'abord ce qui est connu et la perte possible ; refuse si le centre préféré vit.
     Exemple : invoke dr.promote --plan
     """
+    from citadelle.recovery import plan as plan_
+    from citadelle.recovery import promote as promote_
+
     with operator(RESUME):
         cluster = current_cluster()
         node = node or plan_.only_node(cluster.topology)
@@ -84,6 +88,8 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL sont rembobinés.
     Exemple : invoke dr.failback
     """
+    from citadelle.recovery import failback as failback_
+
     with operator(RESUME), alone("dr.failback"):
         cluster = current_cluster()
         failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))

@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, streams
 from citadelle.commands.shared import current_cluster, operator, require_container
-from citadelle.deploy import compose, containers
-from citadelle.model.located import Machine
-from citadelle.observe import show
-from citadelle.observe import trace as trace_
+from citadelle.observe.trace_kinds import KINDS, REFUSAL
+
+if TYPE_CHECKING:
+    from citadelle.model.located import Machine
 
 
 @task(help={"node": "Conteneur (pg1, haproxy1...) ; tous sinon.", "follow": "Suivre (Ctrl-C)."})
 def logs(_c: Context, node: str = "", follow: bool = False) -> None:
     """Montrer les journaux d'un conteneur ou de tous."""
+    from citadelle.clients import engine, streams
+    from citadelle.deploy import compose
+    from citadelle.observe import show
+
     with operator():
         cluster = current_cluster()
         if node:
@@ -47,7 +51,7 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
         "user": "Un seul rôle de PostgreSQL.",
         "since": "Depuis quand : 24h, 7j, 2026-01-31, 2026-01-31T08:00.",
         "about": "Table, identifiant, ou tout texte de l'ordre et de ses paramètres.",
-        "kind": f"Une seule sorte : {', '.join((*trace_.KINDS.values(), trace_.REFUSAL))}.",
+        "kind": f"Une seule sorte : {', '.join((*KINDS.values(), REFUSAL))}.",
         "json": "Écrire chaque ligne de PostgreSQL en entier, en JSON.",
         "base": "Une seule base, même supprimée depuis.",
         "by": "Les sessions de superutilisateur d'un seul exploitant (« invoke psql »).",
@@ -67,8 +71,11 @@ def trace(
 
     Exemple : invoke trace --user dr_martin --since 7j --about public.patients
     """
+    from citadelle.deploy import containers
+    from citadelle.observe import trace as trace_
+
     with operator():
-        known = (*trace_.KINDS.values(), trace_.REFUSAL)
+        known = (*KINDS.values(), REFUSAL)
         if kind and kind not in known:
             raise CitadelleError(f"« {kind} » : attendu {', '.join(known)}.")
         cluster = current_cluster()

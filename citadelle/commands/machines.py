@@ -12,10 +12,6 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import current_cluster, operator
-from citadelle.machines import fitness, matrix, prepare
-from citadelle.model.firewall import with_vip
-
-FIREWALLS = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
 
 
 @task(name="check")
@@ -25,6 +21,8 @@ def machines_check(_c: Context) -> None:
     SSH, droits, Docker, horloge, mémoire, disque, ports libres, et chemins d'une machine à
     l'autre. Rien n'y est installé ni changé.
     """
+    from citadelle.machines import fitness
+
     with operator("rien n'a été changé"):
         found = fitness.check(current_cluster(), Steps())
         console.print(fitness.show(found))
@@ -35,6 +33,8 @@ def machines_check(_c: Context) -> None:
 @task(name="prepare", help={"yes": "Ne pas demander de confirmation."})
 def machines_prepare(_c: Context, yes: bool = False) -> None:
     """Installer Docker là où il manque, ou le démarrer."""
+    from citadelle.machines import prepare
+
     with operator("relancez la même commande, qui reprend où elle en était"):
         missing = prepare.plans([*current_cluster().topology.machines])
         if not missing:
@@ -53,15 +53,19 @@ def flows(_c: Context, form: str = "") -> None:
 
     Exemple : invoke flows --form csv > flux.csv
     """
+    from citadelle.machines import matrix
+    from citadelle.model.firewall import with_vip
+
+    firewalls = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
     with operator():
         found = with_vip(current_cluster().topology)
         if not form:
             console.print(matrix.grid(found))
         elif form == "csv":
             sys.stdout.write(matrix.sheet(found))
-        elif form in FIREWALLS:
+        elif form in firewalls:
             ruled = (entrance for entrance in found if entrance.ruled)
             for _, rows in groupby(ruled, key=lambda entrance: entrance.machine):
-                sys.stdout.write(FIREWALLS[form]([*rows]))
+                sys.stdout.write(firewalls[form]([*rows]))
         else:
-            raise CitadelleError(f"« {form} » : attendu csv, {', '.join(FIREWALLS)}.")
+            raise CitadelleError(f"« {form} » : attendu csv, {', '.join(firewalls)}.")

@@ -5,12 +5,9 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.base import pages
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
-from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import current_cluster, operator
-from citadelle.observe import rights, rights_report
 
 
 @task(name="rights")
@@ -20,6 +17,10 @@ def db_rights(_c: Context) -> None:
     Lue sur le cluster, droits donnés à la main compris : reports/droits.html, droits.csv et
     droits.json.
     """
+    from citadelle.base import pages
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import rights, rights_report
+
     with operator():
         # A refused run must not leave an older review behind as if it were its own.
         pages.forget(pages.REPORTS, rights_report.STEM)

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from citadelle.base.errors import CitadelleError
 from citadelle.commands.shared import alone
-from citadelle.model.cluster import Cluster
 
 if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
     from citadelle.prove.mixed.databases import Databases
 
 SIMPLE, MIXED = "simple", ("mixte", "mixed")

@@ -8,13 +8,10 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
-from citadelle.clients import engine
 from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
 from citadelle.commands.shared import alone, current_cluster, on_one_machine, operator
@@ -119,6 +116,8 @@ def audit(_c: Context) -> None:
     reports/audit.html (imprimable, sans réseau) et audit.json. Code 1 si un point demande une
     décision ; les écarts acceptés sont dans config/audit/ecarts.yml.
     """
+    from citadelle.base import pages
+    from citadelle.base.pages import REPORTS
     from citadelle.prove.audit import page, run
 
     with operator():
@@ -153,6 +152,7 @@ def prove_wan(
     Éloigne les centres, charge légèrement, compte élections, primaires et retards, puis rétablit le
     lien : reports/wan.json. Code 1 si quelque chose n'a pas tenu.
     """
+    from citadelle.base.pages import REPORTS
     from citadelle.prove.wan import link, steady
 
     with operator():
@@ -174,6 +174,9 @@ def prove_wire(_c: Context) -> None:
     Monte un cluster, lui fait tout faire (bascule, réplica reconstruit, annulations, mots de
     passe faux...), juge chaque octet de chaque réseau : reports/wire.html et wire.json.
     """
+    from citadelle.base import pages
+    from citadelle.base.pages import REPORTS
+    from citadelle.clients import engine
     from citadelle.prove.wire import prove, report
 
     with operator():

@@ -5,17 +5,11 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, printable
-from citadelle.clients import dcs
 from citadelle.commands import shared
 from citadelle.commands.dr import CONFIRM, YES
 from citadelle.commands.shared import alone, current_cluster, operator, warn
-from citadelle.observe import diagnosis
-from citadelle.recovery import etcd_repair as etcd_repair_
-from citadelle.recovery import failover as failover_
-from citadelle.recovery import rebuild
 
 AGAIN = "relancez la même commande"
 
@@ -26,6 +20,8 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 
     Refusé pour le primaire, ou si les autres n'ont pas tout. Exemple : invoke node.rebuild pg2
     """
+    from citadelle.clients import dcs
+    from citadelle.recovery import rebuild
 
     def confirmed() -> None:
         if node in cluster.pg and dcs.QUARANTINE + node in dcs.read(cluster).texts:
@@ -48,6 +44,8 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 )
 def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
     """Rendre sa place à un etcd plein (NOSPACE), sans coupure."""
+    from citadelle.apply import lifecycle
+    from citadelle.recovery import etcd_repair as etcd_repair_
 
     def confirmed(what: str) -> None:
         console.print(what, markup=False)
@@ -81,6 +79,10 @@ def failover(
 
     Quand le primaire est perdu sans réplica synchrone. Exemple : invoke failover --plan
     """
+    from citadelle.clients import dcs
+    from citadelle.observe import diagnosis
+    from citadelle.recovery import failover as failover_
+
     with operator("« invoke status » dit s'il y a un primaire"):
         cluster = current_cluster()
         found = failover_.prepare(cluster)

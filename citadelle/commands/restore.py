@@ -6,15 +6,12 @@ import shlex
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
-from psycopg.conninfo import make_conninfo
 
-from citadelle import pki
-from citadelle.apply import lifecycle
-from citadelle.backup import fetch, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
@@ -28,18 +25,20 @@ from citadelle.commands.shared import (
     operator,
     warn,
 )
-from citadelle.model.cluster import Cluster
-from citadelle.observe import show
-from citadelle.recovery import aside as aside_
-from citadelle.recovery import in_place, one_database
-from citadelle.recovery.copies import Request
-from citadelle.recovery.swap import Swap, outside
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
+    from citadelle.recovery.copies import Request
+    from citadelle.recovery.swap import Swap
 
 LATEST = "dernier"
 
 
 def _request(cluster: Cluster, text: str, export: str) -> Request:
     """Return what the operator means, and say the moment back."""
+    from citadelle.backup import fetch, repository
+    from citadelle.recovery.copies import Request
+
     typed, s = " ".join(text.split()), cluster.settings
     if export.lower() in fetch.ROLES:
         raise CitadelleError(f"D'abord « invoke backup.fetch --from {export} », puis sans --from.")
@@ -77,6 +76,10 @@ def restore(
     d'aujourd'hui sont gardées. Avec --base NOM, celles de cette base seulement.
     --to dernier : au plus récent, quand tout est perdu.
     """
+    from citadelle.apply import lifecycle
+    from citadelle.recovery import aside as aside_
+    from citadelle.recovery import in_place, one_database
+
     undo = "restore.drop" if aside or base else "restore.cancel"
     after = (
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
@@ -106,6 +109,8 @@ def restore(
 
 
 def _declared(cluster: Cluster, base: str) -> str:
+    from citadelle.observe import show
+
     try:
         return show.declared(cluster.settings, base)
     except CitadelleError as error:
@@ -116,6 +121,8 @@ def _declared(cluster: Cluster, base: str) -> str:
 
 
 def _table(cluster: Cluster, request: Request, database: str, table: str) -> None:
+    from citadelle.recovery import aside as aside_
+
     owner = cluster.settings.databases[database]
     password = "" if owner == cluster.settings.app_user else hidden(f"Mot de passe de {owner} : ")
     aside_.bring(cluster, request, Steps())
@@ -126,6 +133,11 @@ def _table(cluster: Cluster, request: Request, database: str, table: str) -> Non
 
 
 def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
+    from psycopg.conninfo import make_conninfo
+
+    from citadelle import pki
+    from citadelle.recovery import aside as aside_
+
     aside_.bring(cluster, request, Steps())
     if named:
         aside_.require(cluster, request, database)
@@ -176,6 +188,8 @@ def _confirm_base(name: str, to: str, slots: list[str]) -> None:
 
 def _tell_kept(swap: Swap) -> None:
     """Say what is kept, and what to do with it."""
+    from citadelle.recovery.swap import outside
+
     _say(f"« {swap.database.name} » est en service.")
     for name in [*swap.kept()][-1:]:
         _say(
@@ -194,6 +208,7 @@ def _tell_kept(swap: Swap) -> None:
 @task(name="back", positional=["kept"], help={"kept": "L'état gardé : NOM_avant_DATE_HEURE."})
 def restore_back(_c: Context, kept: str) -> None:
     """Rendre à une base l'état qu'« invoke restore --base » a gardé, en gardant l'actuel."""
+    from citadelle.recovery import one_database
 
     def confirmed(name: str, slots: list[str]) -> None:
         _say(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
@@ -217,6 +232,8 @@ def _confirm(cluster: Cluster, to: str) -> None:
 @task(name="cancel")
 def restore_cancel(_c: Context) -> None:
     """Renoncer à une restauration inachevée : les données d'avant reviennent."""
+    from citadelle.recovery import in_place
+
     with operator("la même commande reprend"), alone("restore.cancel"):
         console.print(in_place.cancel(current_cluster(), Steps()))
 
@@ -224,6 +241,8 @@ def restore_cancel(_c: Context) -> None:
 @task(name="forget", help={"yes": "Ne pas demander de confirmation."})
 def restore_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les données d'avant la dernière restauration."""
+    from citadelle.recovery import in_place
+
     with operator(), alone("restore.forget"):
         cluster = current_cluster()
         if not yes:
@@ -257,6 +276,9 @@ def drill_restore(_c: Context) -> None:
 @task(name="drop")
 def restore_drop(_c: Context) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
+    from citadelle.recovery import aside as aside_
+    from citadelle.recovery import one_database
+
     with operator(), alone("restore.drop"), Steps().step("Copie supprimée"):
         aside_.drop(cluster := current_cluster())
         one_database.drop_staging(cluster)

@@ -5,30 +5,22 @@ from __future__ import annotations
 import contextlib
 import sys
 from json import dumps
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle import pki
-from citadelle.apply import applied, executor, lifecycle, planning, transactions, unlogged
-from citadelle.apply import switchover as switchover_
-from citadelle.apply import update as update_
-from citadelle.apply.actions import Change
-from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
-from citadelle.apply.planning import Plan
-from citadelle.apply.rollout import Scope
-from citadelle.apply.transactions import WAIT_SECONDS, Patience
-from citadelle.backup import vault
+from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
-from citadelle.deploy import services
-from citadelle.model import env_file, rules_places
-from citadelle.model.cluster import Cluster
-from citadelle.pki.site import service
+
+if TYPE_CHECKING:
+    from citadelle.apply.planning import Plan
+    from citadelle.apply.transactions import Patience
+    from citadelle.model.cluster import Cluster
 
 DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
 PATIENCE = {
@@ -39,6 +31,8 @@ PATIENCE = {
 
 def patience(wait: int, terminate_after: str) -> Patience:
     """Return what --wait and --terminate-after say."""
+    from citadelle.apply.transactions import Patience
+
     delay = Whole(terminate_after) if terminate_after else None
     if wait < 0 or (delay or 0) < 0:
         raise CitadelleError("--wait et --terminate-after : un nombre de secondes, 0 ou plus.")
@@ -53,6 +47,9 @@ def patience(wait: int, terminate_after: str) -> Patience:
 )
 def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », sans rien changer."""
+    from citadelle.apply import executor, planning
+    from citadelle.pki.site import service
+
     with operator():
         cluster = current_cluster()
         if history:
@@ -75,6 +72,9 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
 
 
 def _history(cluster: Cluster, *, as_json: bool) -> None:
+    from citadelle.apply import applied
+    from citadelle.apply.actions import Change
+
     entries = record.history if (record := applied.read(cluster)) else []
     if as_json:
         _write({"history": entries})
@@ -112,6 +112,12 @@ def up(
     Par SQL ou rechargement quand c'est possible, sinon nœud par nœud. Une coupure inévitable est
     annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
     """
+    from citadelle import pki
+    from citadelle.apply import applied, executor, lifecycle, planning
+    from citadelle.apply.node_restart import Roll
+    from citadelle.backup import vault
+    from citadelle.deploy import services
+    from citadelle.model import env_file, rules_places
 
     def approve(found: Plan) -> None:
         if found.observed.containers:
@@ -154,6 +160,9 @@ def switchover(
     Les transactions longues sont attendues, puis PgBouncer fait patienter ses clients le temps de
     la bascule. Exemple : invoke switchover --to pg2 --terminate-after 60
     """
+    from citadelle.apply import switchover as switchover_
+    from citadelle.apply import transactions, unlogged
+
     with operator("« invoke status » dit qui est primaire"), alone("switchover"):
         cluster, asked = current_cluster(), patience(wait, terminate_after)
         if plan:
@@ -191,6 +200,10 @@ def roll(
     Applique aussi .env, fichiers et images en attente ; s'arrête au premier nœud qui ne
     revient pas, les autres intacts. Exemple : invoke roll --node pgbouncer1
     """
+    from citadelle.apply import executor
+    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.rollout import Scope
+
     with operator("« invoke roll » recommence, nœud par nœud"), alone("roll"):
         work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         executor.run(work, Scope(force=not pending, node=node))
@@ -216,6 +229,11 @@ def update(
     Dit quels paquets ont une version plus récente, refait les images, puis remplace nœud par
     nœud, comme « invoke roll ». Sans Internet, prend celles d'un bundle plus récent.
     """
+    from citadelle import pki
+    from citadelle.apply import update as update_
+    from citadelle.apply.node_restart import Roll
+    from citadelle.clients import engine
+
     resume = "« invoke update » reprend où il en était"
     with operator(resume), contextlib.nullcontext() if check else alone("update"):
         work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))

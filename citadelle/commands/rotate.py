@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle import pki
-from citadelle.apply import rotation
-from citadelle.apply.node_restart import DRAIN_SECONDS, Roll
-from citadelle.apply.rotation import OUTSIDE
-from citadelle.apply.transactions import WAIT_SECONDS
+from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, table
 from citadelle.commands.numbers import Whole
 from citadelle.commands.rolling import DRAIN, PATIENCE, patience
 from citadelle.commands.shared import alone, current_cluster, operator, warn
-from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES
-from citadelle.observe import journal
-from citadelle.pki import overlap
-from citadelle.pki.overlap import Stage
-from citadelle.pki.site import folder
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
 
 
 @task(
@@ -48,6 +43,11 @@ def rotate(
 
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """
+    from citadelle.apply import rotation
+    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.observe import journal
+
     with operator("la même commande reprend où elle en était"), alone("rotate"):
         cluster = current_cluster()
         journal.refuse(cluster.home, "Remplacer des secrets")
@@ -71,6 +71,9 @@ def rotate(
 
 def _planes(named: list[str]) -> list[str]:
     """Return the planes that are meant; CitadelleError for one that does not exist."""
+    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.model.inventory import PLANES
+
     inner = [plane for plane in PLANES if plane not in OUTSIDE]
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
         known = ", ".join(("internes", *PLANES))
@@ -81,6 +84,13 @@ def _planes(named: list[str]) -> list[str]:
 
 def _show(cluster: Cluster) -> None:
     """Print where each authority is, and who must be given what before the next step."""
+    from citadelle import pki
+    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.model.inventory import PLANES
+    from citadelle.pki import overlap
+    from citadelle.pki.overlap import Stage
+    from citadelle.pki.site import folder
+
     grid = table("Autorités", "Plan", "État", "Qui la connaît hors du cluster")
     steps = {plane: overlap.stage(cluster.home, plane) for plane in PLANES}
     for plane, step in steps.items():

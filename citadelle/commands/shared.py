@@ -8,6 +8,7 @@ import getpass
 import sys
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
@@ -17,11 +18,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
-from citadelle.clients import engine, operator_lock
-from citadelle.deploy import toolbox
-from citadelle.machines import site
-from citadelle.model import env, moments, places
-from citadelle.model.cluster import Cluster
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
 
 # Why faults are not provoked on several machines.
 FAULTS = (
@@ -74,6 +73,9 @@ CREATING = ("env", "certs", "vault.import")
 @contextlib.contextmanager
 def alone(task: str) -> Iterator[None]:
     """Let no other command change this cluster or its files meanwhile, here or from elsewhere."""
+    from citadelle.clients import operator_lock
+    from citadelle.model import places
+
     if INSTALLED and task not in CREATING and not home().env_file.exists():
         current_cluster()  # refused, before the lock leaves a build/ in just any folder
     with lock.held(home().lock, f"invoke {task}"):
@@ -88,6 +90,9 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
 
     With ``namesake``, another authority's cluster may have the same name.
     """
+    from citadelle.machines import site
+    from citadelle.model.cluster import Cluster
+
     cluster = Cluster.load(home())
     if INSTALLED:
         site.refuse_copy(cluster)
@@ -98,6 +103,9 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
 
 def create_env() -> bool:
     """Write ``.env`` unless it exists; return whether it was written."""
+    from citadelle.machines import site
+    from citadelle.model import env
+
     own = site.identity(home()) if INSTALLED and not home().env_file.exists() else {}
     created = env.create(home(), own)
     if created and own:
@@ -109,6 +117,8 @@ def create_env() -> bool:
 
 def moment(cluster: Cluster, option: str, text: str) -> datetime:
     """Return the moment that an option names; without a time zone, in that of ``.env``."""
+    from citadelle.model import moments
+
     try:
         return moments.parse(text, datetime.now(ZoneInfo(cluster.settings.time_zone)))
     except ValueError as error:
@@ -117,6 +127,8 @@ def moment(cluster: Cluster, option: str, text: str) -> datetime:
 
 def complete_env() -> bool:
     """Bring ``.env`` up to date and say what changed; return whether anything did."""
+    from citadelle.model import env
+
     added, gone = env.complete(home())
     if added:
         console.print(f".env : ajouté à la fin, à relire : {', '.join(added)}.")
@@ -168,5 +180,8 @@ def finish(code: int) -> None:
 
 def tools_run(*argv: str) -> None:
     """Run a command in a tools container that lives as long as the command; end with its code."""
+    from citadelle.clients import engine
+    from citadelle.deploy import toolbox
+
     line = toolbox.command(current_cluster(), *argv, terminal=sys.stdin.isatty())
     finish(engine.interactive(line))

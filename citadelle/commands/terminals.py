@@ -11,8 +11,6 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
 from citadelle.base.workspace import ROOT
-from citadelle.clients import engine, postgres
-from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import (
     current_cluster,
     finish,
@@ -21,7 +19,6 @@ from citadelle.commands.shared import (
     tools_run,
     tty,
 )
-from citadelle.observe import show, trace
 
 # An index's predicate, a view, a default: PostgreSQL computes them as whoever asks
 # (tests/security/test_borrowed_rights.py).
@@ -44,6 +41,10 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
     psql demande le mot de passe de tout autre rôle que APP_USER. La trace d'audit nomme
     l'exploitant d'une session de superutilisateur.
     """
+    from citadelle.clients import engine, postgres
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import show, trace
+
     with operator():
         if user and path == "superuser":
             raise CitadelleError("--user ne va pas avec --path superuser : prenez --path rw.")
@@ -96,6 +97,8 @@ def patronictl(_c: Context, arguments: str = "list") -> None:
 @task(help={"node": "Conteneur : etcd1, pg1, pg1-gw, haproxy1, pgbouncer1, tools."})
 def sh(_c: Context, node: str) -> None:
     """Ouvrir un shell dans un conteneur."""
+    from citadelle.clients import engine
+
     with operator():
         cluster = current_cluster()
         if node == "tools":

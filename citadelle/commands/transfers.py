@@ -6,38 +6,22 @@ import json
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import executor, planning
-from citadelle.apply.node_restart import Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients.jobs import MEBI
-from citadelle.clients.patroni import Patroni
 from citadelle.commands.databases import declare, give_password, named
 from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
-from citadelle.databases import (
-    accounts,
-    declared,
-    dropping,
-    dump_files,
-    dump_text,
-    loader,
-    loading,
-    transfer,
-    unfinished,
-)
-from citadelle.databases.dump_survey import Survey
-from citadelle.databases.filling import Outcome
-from citadelle.model import catalog_edit, catalog_file
-from citadelle.model.catalog import Database, Profile
-from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import suffixed
-from citadelle.model.rules_catalog import SYSTEM_DATABASES
-from citadelle.model.variables import READER, SECOND, WORKLOAD_DATABASES
+
+if TYPE_CHECKING:
+    from citadelle.databases import dropping
+    from citadelle.databases.filling import Outcome
+    from citadelle.model.catalog import Database
+    from citadelle.model.cluster import Cluster
 
 AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
 
@@ -57,6 +41,10 @@ def db_load(_c: Context, file: str, base: str = "", owner: str = "") -> None:
 
     Tout ou rien. Exemple : invoke db.load dpi.dump --base dpi
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import dump_files, dump_text, loading, unfinished
+    from citadelle.databases.dump_survey import Survey
+
     with operator(AGAIN), alone("db.load"):
         dump_files.require(path := Path(file).expanduser())
         cluster, steps = current_cluster(), Steps()
@@ -93,6 +81,13 @@ def db_clone(_c: Context, source: str, name: str) -> None:
 
     Exemple : invoke db.clone dpi dpi_recette
     """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import declared, transfer
+    from citadelle.model.catalog import Database, Profile
+    from citadelle.model.quoting import suffixed
+    from citadelle.model.rules_catalog import SYSTEM_DATABASES
+    from citadelle.model.variables import READER, SECOND
+
     with operator(AGAIN), alone("db.clone"):
         cluster, source, name = current_cluster(), named(source), named(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
@@ -117,6 +112,9 @@ def db_clone(_c: Context, source: str, name: str) -> None:
 
 def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
     """Return what this command had loaded under this name, if it was cut short after that."""
+    from citadelle.databases import loader, unfinished
+    from citadelle.databases.filling import Outcome
+
     if not (found := unfinished.find(cluster.topology, leader, name, command)):
         return None
     said = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
@@ -127,6 +125,8 @@ def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome 
 
 def _like(one: Database) -> dict[str, object]:
     """Return a clone's keys: its source's, but for the owner, the slots and the reserved pool."""
+    from citadelle.model import catalog_file
+
     return {
         "encoding": one.encoding,
         "locale": one.locale,
@@ -147,6 +147,12 @@ def _like(one: Database) -> dict[str, object]:
 
 def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]) -> Database:
     """Return the database to fill; CitadelleError if it could not be filled, or declared after."""
+    from citadelle.apply import planning
+    from citadelle.databases import declared, loader, loading
+    from citadelle.model import catalog_edit
+    from citadelle.model.rules_catalog import SYSTEM_DATABASES
+    from citadelle.model.variables import WORKLOAD_DATABASES
+
     topology, s = cluster.topology, cluster.settings
     given = {key: value for key, value in keys.items() if value}
     loader.clear(topology, leader)
@@ -179,6 +185,9 @@ def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
 
 def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome) -> None:
     """Declare a database that is whole, and say how to enter it."""
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import accounts, unfinished
+
     warn(outcome.notes)
     try:
         cluster = declare(cluster, name, keys)
@@ -204,6 +213,13 @@ def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Out
 )
 def db_drop(_c: Context, name: str, yes: bool = False) -> None:
     """Supprimer une base ET SES DONNÉES, ses slots et ses rôles, après confirmation."""
+    from citadelle.apply import executor, planning
+    from citadelle.apply.node_restart import Roll
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import dropping
+    from citadelle.model import catalog_edit
+    from citadelle.model.rules_catalog import SYSTEM_DATABASES
+
     with operator("la même commande finit la suppression"), alone("db.drop"):
         cluster, name = current_cluster(), named(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
@@ -235,6 +251,8 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
 
 
 def _described(one: dropping.Doomed) -> str:
+    from citadelle.clients.jobs import MEBI
+
     if one.size is None:
         return f"« {one.name} » n'est plus dans PostgreSQL : restent sa déclaration ou ses rôles."
     lines = [f"« {one.name} » : {count(one.size / MEBI)} Mio."]

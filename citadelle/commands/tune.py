@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.tasks import task
@@ -12,11 +13,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, quantity
 from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, current_cluster, operator
-from citadelle.machines import survey
-from citadelle.model import env, pools, sizing, tuning
-from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
-from citadelle.observe import pooling
+
+if TYPE_CHECKING:
+    from citadelle.model import sizing
+    from citadelle.model.cluster import Cluster
+    from citadelle.model.located import Machine
 
 NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
 
@@ -42,6 +43,8 @@ def tune(_c: Context, write: bool = False) -> None:
 
 def _proposed(cluster: Cluster) -> dict[str, str]:
     """Show what suits the machines; return the variables that would change."""
+    from citadelle.model import sizing, tuning
+
     topology = cluster.topology
     sizes = {m: _size(m) for m in dict.fromkeys(map(topology.machine, cluster.pg))}
     share = sizing.share(topology, sizes)
@@ -62,6 +65,9 @@ def _proposed(cluster: Cluster) -> dict[str, str]:
 
 def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
     """Yield when PG_MAX_CONNECTIONS is short: for today's clients, and for a pool by database."""
+    from citadelle.model import pools
+    from citadelle.observe import pooling
+
     topology, s = cluster.topology, cluster.settings
     for row in pooling.shortage(topology, pooling.pool_rows(cluster)):
         yield f"{row['text']}. Il faut PG_MAX_CONNECTIONS={row['needed']}"
@@ -74,6 +80,9 @@ def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
 
 
 def _size(machine: Machine) -> sizing.Size:
+    from citadelle.machines import survey
+    from citadelle.model import sizing
+
     found = survey.look(machine)
     memory, processors, disk = map(found.number, ("memory_total", "processors", "disk_total"))
     if not (memory and processors and disk):
@@ -99,6 +108,8 @@ def _grid(advice: Iterable[sizing.Advice]) -> Table:
 
 
 def _write(cluster: Cluster, changes: dict[str, str]) -> None:
+    from citadelle.model import env
+
     if current_cluster() != cluster:
         raise CitadelleError(".env ou machines.yml vient de changer : relancez « invoke tune ».")
     env.change(cluster.home, changes)

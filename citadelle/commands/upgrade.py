@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.apply import lifecycle
 from citadelle.base.numbers import duration
 from citadelle.base.progress import Steps, console
 from citadelle.commands.shared import alone, confirm, current_cluster, operator
-from citadelle.model.cluster import Cluster
-from citadelle.observe import journal, major
-from citadelle.observe.major import Stage
-from citadelle.recovery import rehearsal
-from citadelle.recovery import upgrade as upgrade_
+
+if TYPE_CHECKING:
+    from citadelle.model.cluster import Cluster
 
 
 def _confirm(cluster: Cluster, *, back: bool) -> None:
     """Say what is lost, and have the operator type it; an interrupted way back was confirmed."""
+    from citadelle.observe import major
+    from citadelle.observe.major import Stage
+
     change = major.load(cluster.home)
     if change is None or change.stage in (Stage.BACK, Stage.UNDONE):
         return
@@ -54,6 +55,11 @@ def upgrade(
 
     Exemples : invoke upgrade --to 18 --rehearse, puis invoke upgrade --to 18
     """
+    from citadelle.apply import lifecycle
+    from citadelle.observe import journal
+    from citadelle.recovery import rehearsal
+    from citadelle.recovery import upgrade as upgrade_
+
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
         raise Exit("Choisissez : --to VERSION [--rehearse], --keep ou --back.", code=2)
     with operator("la même commande reprend où elle en était"), alone("upgrade"):

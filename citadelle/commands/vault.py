@@ -9,14 +9,11 @@ from pathlib import Path
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.apply import applied
-from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.shared import alone, current_cluster, hidden, operator
-from citadelle.deploy.freshness import today
 
 
 @task(name="export", help={"to": "Fichier à écrire ; dans dist/ sinon."})
@@ -26,6 +23,9 @@ def vault_export(_c: Context, to: str = "") -> None:
     La phrase de passe est demandée deux fois ; sans terminal, c'est la première ligne reçue. Le
     fichier s'ouvre aussi sans Citadelle : « age --decrypt FICHIER | tar --extract ».
     """
+    from citadelle.backup import vault
+    from citadelle.deploy.freshness import today
+
     with operator(), alone("vault.export"):
         name = f"citadelle-{current_cluster().name}-{today()}.age"
         target = Path(to) if to else home().path / "dist" / name
@@ -40,6 +40,9 @@ def vault_import(_c: Context, file: str) -> None:
 
     Refusé, sans rien écrire, si .env ou des certificats différents sont déjà là.
     """
+    from citadelle.apply import applied
+    from citadelle.backup import vault
+
     with operator(), alone("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
         # Files of another version may need `invoke certs` before they can be read.

@@ -5,7 +5,6 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.clients import engine
 from citadelle.commands.shared import current_cluster, on_one_machine, operator
 
 
@@ -36,6 +35,7 @@ def wan(
     Sans option, dit ce qui est en place. Le retard vaut dans chaque sens : 40 ms en ajoutent 80
     à un aller-retour. Exemple : invoke wan --latency 40ms --jitter 10ms --loss 1% --rate 100mbit
     """
+    from citadelle.clients import engine
     from citadelle.prove.wan import command
 
     with operator():

@@ -11,12 +11,13 @@ from invoke.tasks import task
 from citadelle.base.progress import Steps, console
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import current_cluster, operator
-from citadelle.observe import alerts
 
 
 @task(name="try")
 def watch_try(_c: Context) -> None:
     """Envoyer une alerte d'essai ; code 1 si un destinataire ne l'a pas prise."""
+    from citadelle.observe import alerts
+
     with operator():
         cluster = current_cluster()
         with Steps().step("Alerte d'essai"):
@@ -44,6 +45,8 @@ def watch_silence(
 
     Exemple : invoke watch.silence NoeudMuet --hours 8 --why "onduleur en panne"
     """
+    from citadelle.observe import alerts
+
     with operator():
         alerts.silence(current_cluster(), alert, hours, why)
         console.print(f"« {alert} » ne part plus pendant {hours} h ; la page la montre encore.")
@@ -55,5 +58,7 @@ def watch_checks(_c: Context) -> None:
 
     Exemple : invoke watch.checks > citadelle.cfg
     """
+    from citadelle.observe import alerts
+
     with operator():
         sys.stdout.write(alerts.checks(current_cluster()))

@@ -21,30 +21,21 @@ from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
-from citadelle.clients import engine, streams
+from citadelle.clients import engine, programs, streams
 from citadelle.clients.confined import Confined
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import suffixed
 from citadelle.model.roles import UID, Role
 from citadelle.model.variables import SECOND
+from citadelle.observe.trace_kinds import KINDS, REFUSAL
 
-# pgAudit's classes (its README, « pgaudit.log »); then what PostgreSQL itself refuses.
-KINDS = {
-    "READ": "lecture",
-    "WRITE": "écriture",
-    "ROLE": "droit",
-    "DDL": "définition",
-    "FUNCTION": "fonction",
-    "MISC": "autre",
-}
-REFUSAL = "refus"
 # Not let in, or without the right to (PostgreSQL 17 manual, appendix A).
 REFUSED = ("28", "42501")
 # Only pgAudit's own code bears its file's name; anybody can say « AUDIT: », by RAISE LOG.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
-SEARCH = "/usr/local/lib/citadelle/log_files.py"
+SEARCH = programs.command("log/log_files.py")
 AGO = re.compile(r"(\d{1,4})([hj])")
 # How the application_name of an operator's superuser session begins; the line of its login, which
 # no later SET changes.
@@ -147,7 +138,7 @@ def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[s
         user=UID[Role.LOG],
         options=[f"--mount={volume}", "--log-driver=none"],
     )
-    return engine.command(*reader.argv("python3", SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words))
+    return engine.command(*reader.argv(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words))
 
 
 def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:

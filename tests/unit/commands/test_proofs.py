@@ -27,7 +27,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """Have the reports of another run, and an engine that refuses everything."""
     for name in FILES:
         (tmp_path / name).write_text("ancien", encoding="utf-8")
-    monkeypatch.setattr(proofs, "REPORTS", tmp_path)
+    monkeypatch.setattr("citadelle.base.pages.REPORTS", tmp_path)
     monkeypatch.setattr(proofs, "current_cluster", lambda: factory.cluster(Home(tmp_path)))
     for module, name in ((engine, "require"), (lifecycle, "create"), (audit_run, "run")):
         monkeypatch.setattr(module, name, refuse)

@@ -1,11 +1,15 @@
 """The help, and the name of the program in what is printed."""
 
+import subprocess
+import sys
+
 import pytest
 from invoke.collection import Collection
 from invoke.tasks import Task
 
 from citadelle.base import program
 from citadelle.base.progress import console, table
+from citadelle.base.workspace import ROOT
 from citadelle.commands import usage
 from citadelle.commands.__main__ import Citadelle
 from tasks import namespace
@@ -96,3 +100,11 @@ def test_only_commands_are_renamed(written, shown):
         console.print(grid)
 
     assert printed.get().count(shown) == 2
+
+
+def test_list_imports_no_command_s_code():
+    """Each of these libraries would slow every command."""
+    argv = [sys.executable, "-c", "import sys, tasks; print(*sys.modules)"]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True)
+
+    assert {"cryptography", "httpx", "jinja2", "psycopg"} & {*done.stdout.split()} == set()

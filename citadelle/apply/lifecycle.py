@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import NoReturn
 
 import psycopg
@@ -25,7 +26,7 @@ from citadelle.apply import (
 )
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console, wait_progressing, wait_until
 from citadelle.clients import connect, dcs, engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
@@ -36,7 +37,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
-from citadelle.observe import copying, diagnosis, journal, show, status, words
+from citadelle.observe import copying, diagnosis, journal, recovery, show, status, words
 from citadelle.observe.status import Status
 
 # Named deadlines, in seconds, for a machine of two slow cores.
@@ -315,7 +316,8 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    wait_until(missing, "Primaire", seconds, "« invoke status » dit pourquoi.")
+    marks = partial(recovery.marks, cluster.topology)
+    wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 
 def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
@@ -390,7 +392,8 @@ def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
         return "; ".join(status.health(cluster).problems()) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
-    wait_until(missing, "Cluster sain", seconds, advice)
+    # No marks: whoever has begun a copy waits for it in `wait_replicas`, which shows it.
+    wait_progressing(missing, set, "Cluster sain", seconds, advice)
 
 
 def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:

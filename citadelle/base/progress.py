@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -33,6 +34,8 @@ POLL_SECONDS = 0.5
 # How long what is asked may fail to answer before the wait is given up: a container that is being
 # replaced, a line that stutters.
 HICCUP_SECONDS = 5.0
+# How often, within its deadline, `wait_progressing` looks for progress: it slows what it waits for.
+MARK_LOOKS = 6
 # Between two lines of progress where there is no terminal.
 LOGGED_SECONDS = 15.0
 
@@ -120,6 +123,36 @@ def wait_advancing(
         return None
 
     while None not in seen:
+        wait_until(stalled, what, seconds, advice)
+
+
+def wait_progressing(
+    missing: Callable[[], str | None],
+    marks: Callable[[], set[str]],
+    what: str,
+    seconds: float,
+    advice: str = "",
+) -> None:
+    """Wait as `wait_until` does, and as long again each time that ``marks`` has a new one.
+
+    So does a new state; not one that differs by a number, which may be a duration.
+    """
+    seen: set[str] = set()
+    due = time.monotonic() + seconds / MARK_LOOKS
+    state: str | None = ""
+
+    def stalled() -> str | None:
+        nonlocal state, due
+        if (state := missing()) is None:
+            return None
+        known = len(seen)
+        seen.add(re.sub(r"\b\d+", "", state))
+        if time.monotonic() > due:
+            seen.update(marks())
+            due = time.monotonic() + seconds / MARK_LOOKS
+        return state if len(seen) == known else None
+
+    while state is not None:
         wait_until(stalled, what, seconds, advice)
 
 

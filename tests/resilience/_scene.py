@@ -30,7 +30,7 @@ class Scene(Field):
 
     def wait_healthy(self):
         """Full redundancy."""
-        wait_until(lambda: "; ".join(run.problems(self.cluster)) or None, "Sain", REBUILD_SECONDS)
+        run.await_health(run.instruments(self.cluster), REBUILD_SECONDS, "")
 
     def write(self, sql):
         """As the application."""

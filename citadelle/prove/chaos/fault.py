@@ -13,7 +13,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
-# Full health after a fault: containers' health checks (every 5 s), a replica that catches up.
+# After a fault, how long a cluster that is not healthy may go without progress.
 HEALTH_SECONDS = 90.0
 # The same when a node copies all its data again, or every component restarts in turn.
 REBUILD_SECONDS = 240.0
@@ -97,7 +97,7 @@ class Fault:
 
     ``restore`` is idempotent and may run without ``inject`` having run to its end. The fault is
     held ``hold_seconds``, and a whole lease more where it decides (``leased``). The deadline runs
-    from the end of the restore to full health. ``max_gap_seconds`` bounds the longest time without
+    from the last progress towards full health. ``max_gap_seconds`` bounds the longest time without
     a write acknowledged to pooled clients, ``max_pooled_errors`` the errors that they see; both
     come from the targets of issues 4 and 14 and are None where they set none. They see no error at
     all after the marks in ``quiet``, until the next mark.

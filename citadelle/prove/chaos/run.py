@@ -12,14 +12,14 @@ from datetime import UTC, datetime
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps, wait_progressing, wait_until
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import status
+from citadelle.observe import recovery, status
 from citadelle.prove.chaos import mend, outcome
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 from citadelle.prove.chaos.judge import Answer, Judge
@@ -58,6 +58,7 @@ class Instruments:
     succession: Callable[[datetime], float | None]
     alerts: Callable[[datetime], dict[str, float]]
     workload: Callable[[], AbstractContextManager[Workload | None]] = nullcontext
+    progress: Callable[[], set[str]] = set
 
 
 def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments:
@@ -70,6 +71,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
         lambda since: succession(cluster, since),
         lambda since: alerts(cluster, since),
         lambda: beside(mixed),
+        lambda: recovery.marks(cluster.topology),
     )
 
 
@@ -96,7 +98,7 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
 def succession(cluster: Cluster, since: datetime) -> float | None:
     """Return after how many seconds a standby took the primary's lock; None when none did.
 
-    Its pod's log says so, with the moment (docker/patroni/succession.py).
+    Its pod's log says so, with the moment (docker/succession).
     """
     logs = (engine.logs(cluster.topology.container(node), since.isoformat()) for node in cluster.pg)
     taken = (line[:23] for log in logs for line in log.splitlines() if TAKEN in line)
@@ -141,7 +143,7 @@ def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = No
         CitadelleError: with nothing touched when the cluster is not healthy, or does not take
             writes; KeyboardInterrupt passes once everything is restored.
     """
-    _await_health(tools, READY_SECONDS, "Rien n'a été provoqué. Voir « invoke status ».")
+    await_health(tools, READY_SECONDS, "Rien n'a été provoqué. Voir « invoke status ».")
     started = datetime.now(UTC).isoformat(timespec="seconds")
     incidents: list[str] = []
     with tools.watching() as judge:
@@ -217,20 +219,23 @@ def _restore(fault: Fault, field: Field, incidents: list[str]) -> None:
 
 
 def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float | None:
-    """Return the seconds to full health; None, with the reason, when the deadline passes."""
+    """Return the seconds to full health; None, with the reason, when nothing advances."""
     start = time.monotonic()
     try:
         # Twice: a look that began just after the fault may have read etcd's state of before it.
         for _ in range(2):
-            _await_health(tools, seconds, "Voir « invoke status ».")
+            await_health(tools, seconds, "Voir « invoke status ».")
     except CitadelleError as error:
         incidents.append(str(error))
         return None
     return time.monotonic() - start
 
 
-def _await_health(tools: Instruments, seconds: float, advice: str) -> None:
-    wait_until(lambda: "; ".join(tools.problems()) or None, "Cluster sain", seconds, advice)
+def await_health(tools: Instruments, seconds: float, advice: str) -> None:
+    """Wait for full health; give up after ``seconds`` without any progress."""
+    wait_progressing(
+        lambda: "; ".join(tools.problems()) or None, tools.progress, "Cluster sain", seconds, advice
+    )
 
 
 def _baseline(judge: Judge, loads: Loads) -> None:

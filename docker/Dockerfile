@@ -7,6 +7,7 @@
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
 # wheels/requirements.txt). Written without BuildKit-only syntax: an old engine builds it too.
+# Each folder of docker/ is a Python package: an image takes it whole, then runs `register`.
 ARG BASE
 FROM ${BASE} AS base
 # Unused below, and yet: another value has the builder run every line again, apt's with today's packages.
@@ -34,8 +35,9 @@ RUN apt-get update && apt-get dist-upgrade -y && rm -rf /var/lib/apt/lists/*
 # Holds and guards a pod's network namespace; no component runs in it.
 FROM base AS pod
 RUN apt-get update && apt-get install -y iproute2 nftables python3 && rm -rf /var/lib/apt/lists/*
-COPY pod/hold pod/guard pod/relay pod/resolve /usr/local/sbin/
-COPY pod/cancels.py pod/resolver.py /usr/local/lib/citadelle/
+COPY register /usr/local/sbin/
+COPY pod /usr/local/lib/citadelle/pod
+RUN register && find /usr/local/lib/citadelle/pod -type f -perm -100 -exec ln -st /usr/local/sbin {} +
 ENTRYPOINT ["/usr/local/sbin/guard"]
 
 # What `invoke wan` puts beside a machine: rules of its network, and the line that delays packets
@@ -43,8 +45,9 @@ ENTRYPOINT ["/usr/local/sbin/guard"]
 FROM pod AS wan
 RUN apt-get update && apt-get install -y iptables python3-netfilterqueue \
  && rm -rf /var/lib/apt/lists/*
-COPY wan/delay_line.py /usr/local/lib/citadelle/delay_line.py
-ENTRYPOINT ["/usr/bin/python3", "/usr/local/lib/citadelle/delay_line.py"]
+COPY wan /usr/local/lib/citadelle/wan
+RUN register
+ENTRYPOINT ["/usr/bin/python3", "/usr/local/lib/citadelle/wan/delay_line.py"]
 
 # Beside each PostgreSQL: shows, bounds and sends on what it writes.
 FROM pod AS log
@@ -52,7 +55,8 @@ ARG UID_LOG
 RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /nonexistent postgres \
  && install -d -m 0700 -o postgres -g postgres /var/log/citadelle
 COPY log/keep /usr/local/sbin/
-COPY log/log_files.py log/log_keeper.py /usr/local/lib/citadelle/
+COPY log /usr/local/lib/citadelle/log
+RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
 # Carries the backups to a second repository, where .env names one.
@@ -64,7 +68,8 @@ RUN apt-get update && apt-get install -y rclone curl && rm -rf /var/lib/apt/list
  && groupadd -g ${UID_PG} postgres && useradd -r -u ${UID_BACKUP} -g postgres -d /nonexistent pgbackrest \
  && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies
 COPY log/keep /usr/local/sbin/
-COPY backup/mirror.py backup/object_lock.py backup/repository_files.py backup/archives.py backup/timelines.py backup/wal_index.py /usr/local/lib/citadelle/
+COPY backup /usr/local/lib/citadelle/backup
+RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
 # keepalived, where .env names a virtual address.
@@ -75,7 +80,8 @@ RUN apt-get update && apt-get install -y keepalived && rm -rf /var/lib/apt/lists
  && groupadd -g ${UID_VIP} vip && useradd -r -u ${UID_VIP} -g vip -d /nonexistent vip \
  && install -d -m 0700 -o vip -g vip /run/keepalived
 COPY vip/start /usr/local/sbin/
-COPY vip/health.py vip/holder.py /usr/local/lib/citadelle/
+COPY vip /usr/local/lib/citadelle/vip
+RUN register
 ENTRYPOINT ["/usr/local/sbin/start"]
 
 # Where trixie's own is too old: forky.pref names the packages, all else stays trixie's. The check of
@@ -121,7 +127,9 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
 COPY --chown=pgbouncer pgbouncer/image.ini /etc/pgbouncer/image.ini
 COPY pgbouncer/start /usr/local/bin/start
-COPY pgbouncer/pools.py /usr/local/lib/citadelle/
+COPY register /usr/local/sbin/
+COPY pgbouncer /usr/local/lib/citadelle/pgbouncer
+RUN register
 USER pgbouncer
 # SIGTERM would wait for every client to leave; SIGINT lets transactions end (PgBouncer, usage).
 STOPSIGNAL SIGINT
@@ -142,13 +150,6 @@ RUN python3 -m venv /opt/patroni \
  && /opt/patroni/bin/pip install --no-cache-dir --no-index --find-links /tmp/wheels \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
-# Its way to etcd is kept beside ours, which looks at what comes that way.
-# Likewise its API, which imports our other modules.
-COPY patroni/etcd3.py patroni/api.py patroni/shutdown.py patroni/logical.py patroni/promotion.py patroni/rejoin.py /tmp/
-RUN cd /opt/patroni/lib/python3.*/site-packages/patroni \
- && mv dcs/etcd3.py dcs/etcd3_patroni.py && install -m 0644 /tmp/etcd3.py dcs/etcd3.py \
- && mv api.py api_patroni.py && install -m 0644 /tmp/api.py /tmp/shutdown.py /tmp/logical.py \
-      /tmp/promotion.py /tmp/rejoin.py .
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.
@@ -212,16 +213,23 @@ ARG PG_MAJOR
 COPY --from=patroni /opt/patroni /opt/patroni
 COPY --from=announce /tmp/lib /usr/lib/postgresql
 # Whoever starts postgres starts ours, which becomes Debian's.
-COPY postgres /usr/local/lib/citadelle
+COPY postgres /usr/local/lib/citadelle/postgres
 RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
       dpkg-divert --local --rename --divert $program.distrib --add $program \
-      && install -m 0755 /usr/local/lib/citadelle/launch.py $program || exit; \
+      && install -m 0755 /usr/local/lib/citadelle/postgres/launch.py $program || exit; \
     done
-COPY succession/*.py /usr/local/lib/citadelle/succession/
+COPY succession /usr/local/lib/citadelle/succession
 COPY succession/start /usr/local/bin/start
 COPY monitor /usr/local/lib/citadelle/monitor
 COPY backup /usr/local/lib/citadelle/backup
-RUN /usr/bin/python3 -m compileall -q /usr/local/lib/citadelle/backup \
+COPY overrides /usr/local/lib/citadelle/overrides
+COPY register /usr/local/sbin/
+# Patroni's own modules import ours, which fail here if what they replace has changed.
+RUN register && cd /opt/patroni/lib/python3.*/site-packages \
+ && sed -i '$a import overrides.etcd3' patroni/dcs/etcd3.py \
+ && sed -i '$a from overrides import api, logical, promotion, rejoin, shutdown' patroni/api.py \
+ && /opt/patroni/bin/python3 -m compileall -q patroni \
+ && /opt/patroni/bin/python3 -Ic 'import patroni.api, patroni.dcs.etcd3' \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/unarchived
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER postgres
@@ -259,7 +267,8 @@ RUN groupadd -g ${UID_TOOLS} tools && useradd -r -u ${UID_TOOLS} -g tools -d /tm
  && apt-get update && apt-get install -y jq openssl tcpdump socat iproute2 nmap rsyslog-openssl \
       python3-aiosmtpd pg-activity pgbadger \
  && rm -rf /var/lib/apt/lists/*
-COPY tools/top.py /usr/local/lib/citadelle/
+COPY tools /usr/local/lib/citadelle/tools
+RUN register
 USER tools
 ENTRYPOINT []
 CMD ["bash"]

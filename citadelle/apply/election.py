@@ -114,7 +114,7 @@ def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Positio
 
 
 def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> int:
-    """Return the number above which the next promotion goes (docker/patroni/promotion.py)."""
+    """Return the number above which the next promotion goes (docker/overrides/promotion.py)."""
     keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
     name = f"timelines/{keys.texts.get('initialize')}"
     taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)

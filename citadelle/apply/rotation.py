@@ -125,7 +125,7 @@ def _change_passwords(cluster: Cluster, roll: Roll) -> None:
     poolers = [c for c in new.topology.readers if c.role is Role.PGBOUNCER]
     with steps.step("etcd"):
         delivery.deliver(new, image, [c for c in new.topology.readers if c not in poolers])
-        # Patroni then finds the password in what was delivered (docker/patroni/etcd3.py).
+        # Patroni then finds the password in what was delivered (docker/overrides/etcd3.py).
         etcd_users.change_root(new, old.settings.etcd_root_password)
         etcd_users.ensure_auth(new)
         compose.write(new)

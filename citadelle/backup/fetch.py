@@ -8,7 +8,7 @@ from citadelle.backup import backups, repository
 from citadelle.backup.source import PLACE, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, jobs
+from citadelle.clients import engine, jobs, programs
 from citadelle.clients.confined import labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.machines import dns
@@ -17,7 +17,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
-PROGRAM = ("/usr/bin/python3", "/usr/local/lib/citadelle/mirror.py", "fetch")
+PROGRAM = (*programs.command("backup/mirror.py"), "fetch")
 
 
 class UnusableError(CitadelleError):

@@ -68,7 +68,7 @@ def at_start(role: Role, path: str, content: bytes) -> bytes:
         return b"\n".join(POOLER_AT_START.findall(content))
     if path == "patroni.yml":
         local = yaml.load(content, LOADER)  # noqa: S506  # a safe loader
-        # Names and types stay: they filter what is read from etcd (docker/patroni/etcd3.py).
+        # Names and types stay: they filter what is read from etcd (docker/overrides/etcd3.py).
         local["etcd3"]["shared"] = local["bootstrap"]["dcs"] = _types(local["etcd3"]["shared"])
         return json.dumps(local).encode()
     return content if effect(role, path) is Effect.RESTART else b""

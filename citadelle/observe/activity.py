@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.base.signals import uninterrupted
-from citadelle.clients import confined, engine, postgres
+from citadelle.clients import confined, engine, postgres, programs
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
 from citadelle.model.topology import Topology
 
-PROGRAM = "/usr/local/lib/citadelle/top.py"
+PROGRAM = programs.command("tools/top.py")
 # All that the superuser reads is audited: here, some thirty long lines at each refresh. As for
 # Patroni (config/postgresql/schema.sql.j2); the connection is logged all the same.
 UNAUDITED = "-c pgaudit.log=ddl,role"
@@ -111,9 +111,9 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
     place = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
     only = [f"--filter=dbname:{exactly(database)}"] if database else []
     # The size is that of every file of every database, at each refresh; the page has it.
-    arguments = (PROGRAM, *place, "--dbname=postgres", "--no-db-size", *only)
+    arguments = (*PROGRAM, *place, "--dbname=postgres", "--no-db-size", *only)
     try:
-        return engine.interactive(beside.argv("/usr/bin/python3", *arguments, interactive=True))
+        return engine.interactive(beside.argv(*arguments, interactive=True))
     finally:
         # It would outlive a terminal that was closed, with its superuser's session.
         with uninterrupted(), contextlib.suppress(CitadelleError):

@@ -21,7 +21,7 @@ ADVICE = "Voir « invoke logs » ; personne n'a été promu."
 # At one segment for so long, replay has ended.
 STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
-# As docker/patroni/promotion.py; PostgreSQL itself refuses data that are not consistent.
+# As docker/overrides/promotion.py; PostgreSQL itself refuses data that are not consistent.
 PROMOTE = f"""
 for number in $(seq "$1" "$2"); do touch "{PGDATA}/pg_wal/$(printf %08X "$number").history"; done
 pg_ctl promote --no-wait --pgdata={PGDATA}"""

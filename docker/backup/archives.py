@@ -15,10 +15,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import timelines
-import wal_index
-from timelines import HISTORY, Branch, Timeline, Tree
-from wal_index import Range, number
+from backup import timelines, wal_index
+from backup.timelines import HISTORY, Branch, Timeline, Tree
+from backup.wal_index import Range, number
 
 ARCHIVE = Path("/var/lib/pgbackrest/archive/main")
 # Beside the backups, not the archives: a stolen PostgreSQL writes there what it likes.

@@ -21,10 +21,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-import restore_plan
-from archives import info, replace, state
-from keeper import TOLD, next_due
-from restore import Restore, RestoreError
+from backup import restore_plan
+from backup.archives import info, replace, state
+from backup.keeper import TOLD, next_due
+from backup.restore import Restore, RestoreError
 
 DATA = TOLD.parent / "pgdata"
 FOLDER = TOLD.parent / "restore"

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from subprocess import PIPE, STDOUT
 from typing import Any
 
-from archives import (
+from backup.archives import (
     ARCHIVE,
     BACKUPS,
     CHECKED,

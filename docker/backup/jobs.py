@@ -16,10 +16,8 @@ import time
 from pathlib import Path
 from typing import IO, Any
 
-import integrity
-import retention
-import take
-from archives import replace
+from backup import integrity, retention, take
+from backup.archives import replace
 
 VERIFY = "verify"
 LOOK_SECONDS = 0.1

@@ -24,11 +24,8 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
-import integrity
-import jobs
-import retention
-import take
-from archives import ARCHIVE, BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
+from backup import integrity, jobs, retention, take
+from backup.archives import ARCHIVE, BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # For another account, to which the content of the repository is not readable.

@@ -20,11 +20,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-import object_lock
-import repository_files
-from archives import COPIES, MADE, replace, stored
-from object_lock import AUTHORITY, CONFIGURATION, DAY
-from repository_files import REPOSITORY
+from backup import object_lock, repository_files
+from backup.archives import COPIES, MADE, replace, stored
+from backup.object_lock import AUTHORITY, CONFIGURATION, DAY
+from backup.repository_files import REPOSITORY
 
 # Without them, what is left is no repository: it is not copied.
 WHOLE = tuple(REPOSITORY / part / "main" / f"{part}.info" for part in ("archive", "backup"))

@@ -14,7 +14,7 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from wal_index import SEGMENT, number
+from backup.wal_index import SEGMENT, number
 
 REPOSITORY = Path("/var/lib/pgbackrest")
 

@@ -23,11 +23,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-import restore_command
-from archives import PGBACKREST, copied, processes, replace
-from restore_command import END, FAILED, OUTAGE, PLAN, OutageError
-from timelines import MOST_SKIPPED
-from wal_index import SEGMENT_BYTES, number
+from backup import restore_command
+from backup.archives import PGBACKREST, copied, processes, replace
+from backup.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
+from backup.timelines import MOST_SKIPPED
+from backup.wal_index import SEGMENT_BYTES, number
 
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
 SETTINGS = "/etc/citadelle/restore.conf"
@@ -181,7 +181,7 @@ class Restore:
 
     @contextlib.contextmanager
     def _replayed(self, *options: str) -> Iterator[Server]:
-        command = f"{sys.executable} -S {restore_command.__file__} {self.folder} %f %p"
+        command = f"{sys.executable} {restore_command.__file__} {self.folder} %f %p"
         own = (f"--restore-command={command}", "--recovery-target-action=promote")
         server, first = Server(self.data, [*own, *options]), self.plan["consistent"]
         try:

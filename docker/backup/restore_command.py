@@ -14,8 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from archives import PGBACKREST
-from wal_index import SEGMENT_BYTES, number
+from backup.archives import PGBACKREST
+from backup.wal_index import SEGMENT_BYTES, number
 
 PLAN, END, FAILED, OUTAGE = "plan.json", "end", "failed", "outage"
 # Above 125, PostgreSQL stops without ending its recovery: it can be resumed.

@@ -17,12 +17,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import archives
-import integrity
-import timelines
-import wal_index
-from restore import RestoreError
-from timelines import Branch, Choice, Tree
+from backup import archives, integrity, timelines, wal_index
+from backup.restore import RestoreError
+from backup.timelines import Branch, Choice, Tree
 
 COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
 # How far before a gap the last commit is sought.

@@ -9,8 +9,8 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-import repository_files
-from archives import ARCHIVE, BACKUPS, CONFIGURATION, PGBACKREST, state
+from backup import repository_files
+from backup.archives import ARCHIVE, BACKUPS, CONFIGURATION, PGBACKREST, state
 
 DAY_SECONDS = 86400
 FULL_BYTES = 256 * 2**20

@@ -15,10 +15,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import integrity
-import retention
-import wal_index
-from archives import (
+from backup import integrity, retention, wal_index
+from backup.archives import (
     ARCHIVE,
     CONFIGURATION,
     PAGES,

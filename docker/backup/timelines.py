@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from wal_index import SEGMENT_BYTES, Range
+from backup.wal_index import SEGMENT_BYTES, Range
 
 HISTORY = re.compile(r"[0-9A-F]{8}\.history")
 RECORD = re.compile(r"([0-9A-F]{8})-([0-9A-F]{8})-([0-9A-F]{8})\.leader")

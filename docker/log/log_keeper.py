@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn
 
-from log_files import DIRECTORY, TRAIL, Reader, bound, names
+from log.log_files import DIRECTORY, TRAIL, Reader, bound, names
 
 SETTINGS = Path("/etc/citadelle/log.ini")
 TLS = Path("/etc/citadelle/tls")

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-import wal_index
+from backup import wal_index
+from backup.timelines import Branch, lsn
+from backup.wal_index import SEGMENT_BYTES
 from succession.keys import Keys, encoded
-from timelines import Branch, lsn
-from wal_index import SEGMENT_BYTES
 
 from monitor import repository
 from monitor.node import PGDATA, Node

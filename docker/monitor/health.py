@@ -18,7 +18,7 @@ from monitor.repair import Repair
 PERIOD_SECONDS = 1.0
 # So many times the patience while Patroni stops or restarts it: the last checkpoint may be long.
 STOPPING = 30
-# Served by docker/patroni/api.py.
+# Served by docker/overrides/api.py.
 METRICS = Path("/run/patroni/metrics")
 
 

@@ -1,7 +1,7 @@
 """The primary records that its timeline is the cluster's, and which numbers are taken.
 
 In the repository, for restores (docker/backup/timelines.py); in etcd, for the next promotion
-(docker/patroni/promotion.py).
+(docker/overrides/promotion.py).
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+from backup.timelines import HISTORY, MOST_SKIPPED, Record, records
 from succession.keys import Keys, encoded, read
-from timelines import HISTORY, MOST_SKIPPED, Record, records
 
 from monitor import repository
 from monitor.node import PGDATA, Node

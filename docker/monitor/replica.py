@@ -13,9 +13,9 @@ from pathlib import Path
 
 import psutil
 import psycopg
+from backup.timelines import Branch, forks, lsn
 from psycopg.rows import DictRow
 from succession.others import touched_within
-from timelines import Branch, forks, lsn
 
 from monitor import repository
 from monitor.node import PGDATA, Node, control_data
@@ -25,7 +25,7 @@ from monitor.readers import Readers
 # Read by the scripts `fetch-wal` and `delta-restore`.
 FETCH, DELTA, COPIES = (Path("/run/patroni", name) for name in ("fetch-wal", "delta", "copies"))
 FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
-# Read by docker/patroni/promotion.py.
+# Read by docker/overrides/promotion.py.
 NOSYNC = Path("/run/patroni/nosync")
 # Mounted when machines.yml gives the WAL a disk.
 WAL_DISK = Path("/var/lib/wal")
@@ -46,7 +46,7 @@ def unique_data(local: dict[str, str], primary: DictRow) -> str:
     """Return why these data may hold what the primary never had; empty when they do not.
 
     An earlier timeline does not: who is promoted has every acknowledged write, and a forced
-    promotion keeps the others from starting (docker/patroni/etcd3.py).
+    promotion keeps the others from starting (docker/overrides/etcd3.py).
     """
     if not local:
         return ""

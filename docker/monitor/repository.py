@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from timelines import Branch, forks, lsn
+from backup.timelines import Branch, forks, lsn
 
 from monitor.node import PGDATA
 

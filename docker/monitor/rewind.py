@@ -1,7 +1,7 @@
 """What a rewound node replays first is its own WAL, which pg_rewind deletes.
 
 It keeps the segments from the last common checkpoint's record on, not from its redo point; the new
-primary has recycled those, and the repository may be away. Used by docker/patroni/rejoin.py.
+primary has recycled those, and the repository may be away. Used by docker/overrides/rejoin.py.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from wal_index import number
+from backup.wal_index import number
 
 from monitor.archive import KEPT
 from monitor.node import PGDATA, control_data

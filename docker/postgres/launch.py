@@ -16,9 +16,9 @@ from pathlib import Path
 
 PROGRAM = f"{sys.argv[0]}.distrib"
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
-GOVERNOR = "/usr/local/lib/citadelle/governor.py"
+GOVERNOR = "/usr/local/lib/citadelle/postgres/governor.py"
 # Mounted when machines.yml gives the WAL a disk; and what puts it there.
-WAL, DISKS = Path("/var/lib/wal"), "/usr/local/lib/citadelle/disks.py"
+WAL, DISKS = Path("/var/lib/wal"), "/usr/local/lib/citadelle/postgres/disks.py"
 # What must stay the first argument (PostgreSQL, main.c): a mode, or a question.
 MODE = re.compile(r"--[a-z-]+|-V|-\?")
 # Answered without a server.

@@ -8,9 +8,10 @@ from citadelle.model.roles import UID, Role
 from tests.backup._repository import PLACE, take
 
 FILL = f"""
-cp -r /source/. {PLACE}; cat /dev/zero > {PLACE}/filler; cd /usr/local/lib/citadelle/backup
+cp -r /source/. {PLACE}; cat /dev/zero > {PLACE}/filler
 python3 -c '
-import json, shutil, archives, jobs, retention
+import json, shutil
+from backup import archives, jobs, retention
 for retention.DAY_SECONDS in (86400, 0):
     jobs.make_room()
     labels = [one["label"] for one in archives.state()["backups"]]

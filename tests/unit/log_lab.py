@@ -1,27 +1,12 @@
-"""What the log keeper's tests share: its two files, loaded from the image's sources, and lines."""
+"""What the log keeper's tests share: lines, and files of them."""
 
 from __future__ import annotations
 
-import importlib
 import json
-import sys
 from pathlib import Path
-from typing import Any
 
-from citadelle.base.workspace import ROOT
-
-SOURCES = str(ROOT / "docker" / "log")
 # Of pgAudit's lines; of what a role says with RAISE LOG.
 TRAIL, RAISED = "pgaudit.c", "pl_exec.c"
-
-
-def load(name: str) -> Any:  # noqa: ANN401  # a module that is not a part of the package
-    """Load a file of the image; the keeper imports the other one from beside it."""
-    sys.path.insert(0, SOURCES)
-    try:
-        return importlib.import_module(name)
-    finally:
-        sys.path.remove(SOURCES)
 
 
 def line(message: str, source: str = RAISED) -> bytes:

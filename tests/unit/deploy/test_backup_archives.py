@@ -3,13 +3,9 @@
 import os
 import random
 
-import archives
-import integrity
 import pytest
-import restore_plan
-import retention
-import wal_index
-from restore import RestoreError
+from backup import archives, integrity, restore_plan, retention, wal_index
+from backup.restore import RestoreError
 
 HISTORIES = {
     "17-1/00000002.history": "1\t0/3000100\tbefore 2026-12-17 10:41:00+00\n",

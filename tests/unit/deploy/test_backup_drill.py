@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from datetime import datetime
 from pathlib import Path
-from types import ModuleType
 from zoneinfo import ZoneInfo
 
 import pytest
+from backup import drill
 
 PARIS = ZoneInfo("Europe/Paris")
 MONDAY = "full 0 04:00"
@@ -25,7 +25,6 @@ MONDAY = "full 0 04:00"
     ],
 )
 def test_week_without_a_restoration_is_made_up_for(
-    drill: ModuleType,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     since: int,
@@ -54,7 +53,7 @@ def test_week_without_a_restoration_is_made_up_for(
     ],
 )
 def test_nothing_is_said_of_what_cannot_be_tried(
-    drill: ModuleType, monkeypatch: pytest.MonkeyPatch, saved: list[int], free: int, reason: str
+    monkeypatch: pytest.MonkeyPatch, saved: list[int], free: int, reason: str
 ) -> None:
     """It is no fault of the backup's."""
     backups = [{"database": {"id": i}, "info": {"size": 5}} for i in saved]

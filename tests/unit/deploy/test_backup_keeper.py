@@ -7,11 +7,11 @@ import os
 import time
 from datetime import datetime
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
+from backup import keeper
 
 PARIS = ZoneInfo("Europe/Paris")
 # A Thursday.
@@ -39,9 +39,7 @@ def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]
         ([taken("full", 13), taken("incr", 17, 9)], "diff"),
     ],
 )
-def test_missed_backup_is_due(
-    keeper: ModuleType, backups: list[dict[str, Any]], expected: str | None
-) -> None:
+def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | None) -> None:
     """Whatever the reason: a night without power is made up for."""
     known = {"backups": backups, "gaps": [], "since": 0, "version": "17"}
 
@@ -60,7 +58,7 @@ def test_missed_backup_is_due(
     ],
 )
 def test_gap_is_closed_by_a_backup(
-    keeper: ModuleType, following: int, hours: int, version: str, expected: str | None
+    following: int, hours: int, version: str, expected: str | None
 ) -> None:
     """Nothing can be replayed across it: only one of after it restores what came since."""
     backup = taken("full", 17)
@@ -70,7 +68,7 @@ def test_gap_is_closed_by_a_backup(
     assert keeper.due(known, APPOINTMENTS, NOW) == expected
 
 
-def test_failed_backup_is_taken_again_soon(keeper: ModuleType) -> None:
+def test_failed_backup_is_taken_again_soon() -> None:
     """Then ever later, up to ten minutes; one that succeeds begins anew."""
     waits = [0]
     for failed in (True, True, True, True, True, True, False, True):
@@ -79,9 +77,7 @@ def test_failed_backup_is_taken_again_soon(keeper: ModuleType) -> None:
     assert waits == [0, 60, 120, 240, 480, 600, 600, 0, 60]
 
 
-def test_measures_say_what_is_late(
-    keeper: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Since its appointment, thirteen hours and a half ago; the last of each kind, and the WAL."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "soundness", lambda _: ())
@@ -101,9 +97,7 @@ def test_measures_say_what_is_late(
     ]
 
 
-def test_backup_is_ever_later(
-    keeper: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_backup_is_ever_later(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Since the first appointment that was missed, whatever failed since; without WAL, no age."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "soundness", lambda _: ())
@@ -124,7 +118,7 @@ def test_backup_is_ever_later(
     assert first == f"citadelle_backup_overdue_seconds {late - 86400:.0f}"
 
 
-def test_measures_say_what_is_lacking(keeper):
+def test_measures_say_what_is_lacking():
     """Not a gap older than every backup, nor a change of version; GOVERNANCE is no lock."""
     gaps = [(2, 5, "A"), (12, 15, "B"), (20, 99, None)]
     known = {
@@ -146,14 +140,14 @@ def test_measures_say_what_is_lacking(keeper):
 
 
 @pytest.fixture
-def told(keeper: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the container that restores says what it found."""
     monkeypatch.setattr(keeper, "TOLD", tmp_path / "drill.json")
     monkeypatch.setattr(keeper, "DRILL", tmp_path / "kept.json")
     return tmp_path / "drill.json"
 
 
-def test_last_restoration_is_kept(keeper: ModuleType, told: Path) -> None:
+def test_last_restoration_is_kept(told: Path) -> None:
     """Unless somebody has restored since."""
     found = {"date": 20.0, "seconds": 3.0, "problems": ["page abîmée"]}
     told.write_text(json.dumps(found))
@@ -165,7 +159,7 @@ def test_last_restoration_is_kept(keeper: ModuleType, told: Path) -> None:
     assert json.loads(keeper.DRILL.read_text())["date"] == 30
 
 
-def test_lie_about_a_restoration_is_not_kept(keeper: ModuleType, told: Path) -> None:
+def test_lie_about_a_restoration_is_not_kept(told: Path) -> None:
     """Whoever took that container over may not silence warnings for ever, nor stop the backups."""
     lies = [
         "",

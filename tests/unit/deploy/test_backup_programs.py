@@ -8,9 +8,7 @@ from itertools import count
 from unittest.mock import Mock
 
 import pytest
-import restore_command
-import take
-import wal_index
+from backup import restore_command, take, wal_index
 
 from citadelle.base.workspace import ROOT
 

@@ -15,11 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
+from pod import cancels
 
 from citadelle.model.cluster import Cluster
-from tests.unit import image_files
 
-cancels = image_files.load("pod/cancels.py")
 CANCEL = struct.pack("!IIII", 16, 80877102, 71, 0xC0FFEE)
 BALANCER = "10.209.66.31"
 SECONDS = 5.0

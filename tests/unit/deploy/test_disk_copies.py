@@ -6,10 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-
-from tests.unit import image_files
-
-disks = image_files.load("postgres/disks.py")
+from postgres import disks
 
 
 @pytest.fixture

@@ -7,10 +7,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from log import log_files as files
 
-from tests.unit.log_lab import TRAIL, line, load, write
+from tests.unit.log_lab import TRAIL, line, write
 
-files = load("log_files")
 ONE, TWO, THREE = (f"2026-01-0{day}T000000.json" for day in (1, 2, 3))
 FOREVER = 100_000  # days
 LONG = "x" * files.LONGEST

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from log import log_keeper as keeper
 
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from tests.unit.log_lab import TRAIL, line, load, write
+from tests.unit.log_lab import TRAIL, line, write
 
-keeper = load("log_keeper")
 FILE = "2026-01-02T000000.json"
 SECONDS = 10.0
 MESSAGE = re.compile(rb"(\d+) (<\d+>1 2026-01-02T03:04:05\.678Z pg1 postgresql - - - (\{[^}]*\}))")

@@ -1,14 +1,9 @@
 """How a pooler shares its connections (docker/pgbouncer/pools.py)."""
 
-import importlib.util
 import random
-import sys
 
-from citadelle.base.workspace import ROOT
+from pgbouncer import pools
 
-spec = importlib.util.spec_from_file_location("shared_pools", ROOT / "docker/pgbouncer/pools.py")
-pools = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-spec.loader.exec_module(pools)
 SIZES = (2, 30, 40)
 IDLE = [pools.Pool(f"b{n}", 1, 0) for n in range(49)]
 

@@ -7,10 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from postgres import governor
 
-from tests.unit import image_files
-
-governor = image_files.load("postgres/governor.py")
 APPLICATION = "postgres: citadelle: app_owner app 10.209.67.1(50412) SELECT"
 
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from postgres import launch
 
 from citadelle.model.settings import PRELOADED
-from tests.unit import image_files
 
-launch = image_files.load("postgres/launch.py")
 PINS = ["-c", "archive_command=", "-c", 'search_path="$user", public']
 
 

@@ -3,11 +3,10 @@
 import random
 from dataclasses import replace
 
-import archives
 import pytest
-import timelines
-from timelines import Record, Timeline, Tree
-from wal_index import SEGMENT_BYTES, Range
+from backup import archives, timelines
+from backup.timelines import Record, Timeline, Tree
+from backup.wal_index import SEGMENT_BYTES, Range
 
 
 class Life:

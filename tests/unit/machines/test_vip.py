@@ -9,6 +9,7 @@ from dataclasses import replace
 from unittest import mock
 
 import pytest
+from vip import health, holder
 
 from citadelle import pki
 from citadelle.apply import desired
@@ -25,7 +26,7 @@ from citadelle.model.inventory import certificates
 from citadelle.model.roles import Role
 from citadelle.prove.audit.vip import table_faults
 from tests.several import SEVERAL
-from tests.unit import factory, image_files
+from tests.unit import factory
 from tests.unit.apply._model import Model
 
 ADDRESS = "198.18.0.100"
@@ -153,7 +154,6 @@ def test_one_holder_or_a_problem(holders, said):
 )
 def test_address_follows_keepalived(said, done):
     """The holder that hears a lesser rival says so, and still holds."""
-    holder = image_files.load("vip/holder.py")
     holder.run = mock.Mock()
     states, fifo = os.pipe()
 
@@ -178,7 +178,6 @@ def close_one(server):
 
 def test_health_check_wants_a_living_process():
     """A listening socket is not enough: the kernel accepts for a frozen process."""
-    health = image_files.load("vip/health.py")
     with socket.create_server(("127.0.0.1", 0)) as server:
         place = f"127.0.0.1:{server.getsockname()[1]}"
         health.ANSWER_SECONDS = 30

@@ -2,6 +2,7 @@
 
 import pytest
 import yaml
+from postgres import launch
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases import state
@@ -9,7 +10,7 @@ from citadelle.deploy import compose, delivery, render
 from citadelle.model import directory
 from citadelle.model.roles import Container, Role
 from citadelle.observe import entrances
-from tests.unit import factory, image_files, pki_home
+from tests.unit import factory, pki_home
 
 PASSWORD = "secret de l'annuaire"
 SEARCH = {
@@ -101,7 +102,7 @@ def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
         for path, content in delivery.files(after, one).items()
         if PASSWORD.encode() in content
     ]
-    domain = image_files.load("postgres/launch.py").DIRECTORY["LOCALDOMAIN"]
+    domain = launch.DIRECTORY["LOCALDOMAIN"]
 
     assert dict(digests.items() - delivery.digests(before).items()).keys() == {"pg1-import"}
     assert compose.wanted(before) == compose.wanted(after.with_settings(ldap_port=389))

@@ -151,7 +151,7 @@ def test_reloaded_setting_changes_one_file(chosen: str) -> None:
 
 
 def test_patroni_gets_what_it_alone_may_set() -> None:
-    """Of the same types as the defaults: docker/patroni/etcd3.py believes no other."""
+    """Of the same types as the defaults: docker/overrides/etcd3.py believes no other."""
     chosen = "max_locks_per_transaction=256; wal_level=logical; track_commit_timestamp=oui"
     shared = yaml.safe_load(render.dynamic_configuration(factory.topology(PG_SETTINGS=chosen)))
     wanted = {"max_locks_per_transaction": 256, "wal_level": "logical", "wal_keep_size": 256}

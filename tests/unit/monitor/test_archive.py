@@ -4,10 +4,10 @@ import time
 from types import SimpleNamespace
 
 import pytest
+from backup.timelines import Branch
+from backup.wal_index import name
 from monitor import archive, repository
 from succession.keys import read
-from timelines import Branch
-from wal_index import name
 
 from tests.unit.succession_lab import PREFIX, Etcd
 

@@ -6,13 +6,11 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from monitor import repair
+from monitor import repair, replica
 from succession.keys import read
 
-from tests.unit import image_files
 from tests.unit.succession_lab import CONFIG, PREFIX, SYNC, Etcd
 
-replica = image_files.load("monitor/replica.py", psutil=SimpleNamespace())
 PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
 
 

@@ -8,11 +8,10 @@ import statistics
 from typing import Any
 
 import pytest
+from wan import delay_line
 
 from citadelle.prove.wan import netem
-from tests.unit import image_files
 
-delay_line = image_files.load("wan/delay_line.py")
 # Full packets of Ethernet, at 100 Mbit/s: one each 120 µs.
 SIZE = 1500
 SEED = 20261128

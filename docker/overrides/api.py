@@ -2,8 +2,6 @@
 
 Its health checks do not ask a replica for its timeline: while no leader is known, Patroni opens a
 replication connection for each, on the very node that is about to be promoted.
-
-Installed in the place of Patroni's own module, kept beside it.
 """
 
 from __future__ import annotations
@@ -12,17 +10,12 @@ from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
 
-import patroni.logical
-import patroni.promotion
-import patroni.rejoin
-import patroni.shutdown  # noqa: F401  # ours, which only the daemon needs
-from patroni.api_patroni import RestApiHandler, RestApiServer
+from patroni.api import RestApiHandler
 from patroni.postgresql import Postgresql
 
-__all__ = ["RestApiServer"]
+from overrides import override
+
 METRICS = Path("/run/patroni/metrics")
-_write, _get = RestApiHandler.write_response, RestApiHandler.do_GET
-_timeline = Postgresql.replica_cached_timeline
 _checking = ContextVar("checking", default=False)
 
 
@@ -50,6 +43,8 @@ def _known_timeline(server: Postgresql, leader_timeline: int | None) -> object:
     return _timeline(server, leader_timeline)
 
 
-RestApiHandler.write_response = _with_metrics
-RestApiHandler.do_GET = _health_check
-Postgresql.replica_cached_timeline = _known_timeline
+_write = override(
+    RestApiHandler, "write_response", "status_code body content_type headers", _with_metrics
+)
+_get = override(RestApiHandler, "do_GET", "write_status_code_only", _health_check)
+_timeline = override(Postgresql, "replica_cached_timeline", "primary_timeline", _known_timeline)

@@ -4,7 +4,7 @@ Patroni 4.1 first runs two ``postgres -C`` that only a standby cluster needs (``
 It then looks at a stopping PostgreSQL once a second; and when it sees the shutdown checkpoint while
 the last segment is still being archived, it sleeps another one before it releases the lock
 (``on_shutdown``). Here it looks more often, and waits for the postmaster's end first: it then goes
-on as after any quick stop. Imported by api.py.
+on as after any quick stop.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 from patroni.postgresql.rewind import Rewind
 
+from overrides import override, require
+
 # For the last segment, on a busy machine. Behind a backlog, Patroni's own way is the quicker.
 LAST_SEGMENT_SECONDS, BACKLOG_SEGMENTS = 2.0, 2
-_stop, _demote, _archive_command = Postgresql.stop, Ha.demote, Rewind.get_archive_command
 _stepping_down = ContextVar("stepping_down", default=False)
 
 
@@ -56,7 +57,14 @@ def _stop_without_sleep(
     return _stop(server, *arguments, on_shutdown=unless_stopped, **named)
 
 
-Ha.demote = _demote_at_once
-Rewind.get_archive_command = _archive_command_if_needed
-Postgresql.stop = _stop_without_sleep
+_demote = override(Ha, "demote", "mode", _demote_at_once)
+_archive_command = override(Rewind, "get_archive_command", "", _archive_command_if_needed)
+_stop = override(
+    Postgresql,
+    "stop",
+    "mode block_callbacks checkpoint on_safepoint on_shutdown before_shutdown stop_timeout",
+    _stop_without_sleep,
+)
+require(Postgresql, "is_running", "wal_dir")
+require(postgresql, "STOP_POLLING_INTERVAL")
 postgresql.STOP_POLLING_INTERVAL = 0.05

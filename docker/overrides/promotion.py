@@ -1,7 +1,7 @@
 """A promotion takes a timeline number that no node has used; a damaged standby is not synchronous.
 
 PostgreSQL takes the first number without a history file, and reads no archive for it here
-(docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one. Imported by api.py.
+(docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one.
 """
 
 from __future__ import annotations
@@ -9,18 +9,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from backup.timelines import MOST_SKIPPED
 from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 
+from overrides import override, require
+
 # Touched by docker/monitor/replica.py.
 NOSYNC = Path("/run/patroni/nosync")
-# As in docker/backup/timelines.py: etcd is not believed beyond.
-MOST_SKIPPED = 1000
-_prepare, _tags, _start = (
-    Ha.process_sync_replication_prepromote,
-    Ha.get_effective_tags,
-    Postgresql.start,
-)
 
 
 def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
@@ -52,6 +48,10 @@ def _tags_of_now(loop: Ha) -> dict[str, Any]:
     return {**_tags(loop), **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
 
 
-Ha.process_sync_replication_prepromote = _skip_taken
-Ha.get_effective_tags = _tags_of_now
-Postgresql.start = _start_on_own_timeline
+require(Ha, "state_handler", "dcs")
+require(Postgresql, "wal_dir")
+_prepare = override(Ha, "process_sync_replication_prepromote", "", _skip_taken)
+_tags = override(Ha, "get_effective_tags", "", _tags_of_now)
+_start = override(
+    Postgresql, "start", "timeout task block_callbacks role after_start", _start_on_own_timeline
+)

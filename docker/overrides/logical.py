@@ -2,7 +2,7 @@
 
 After a failover it would resume beyond the fork, and miss the new primary's first commits.
 PostgreSQL holds it back for the slots of synchronized_standby_slots, which Patroni 4.1 does not
-manage: here it is written with synchronous_standby_names, for the same members. Imported by api.py.
+manage: here it is written with synchronous_standby_names, for the same members.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import re
 from patroni.collections import CaseInsensitiveDict
 from patroni.postgresql.config import ConfigHandler
 
-_write = ConfigHandler.write_postgresql_conf
+from overrides import override, require
 
 
 def _with_slots(handler: ConfigHandler, configuration: CaseInsensitiveDict | None = None) -> None:
@@ -23,4 +23,5 @@ def _with_slots(handler: ConfigHandler, configuration: CaseInsensitiveDict | Non
     _write(handler, parameters)
 
 
-ConfigHandler.write_postgresql_conf = _with_slots
+require(ConfigHandler, "_server_parameters")
+_write = override(ConfigHandler, "write_postgresql_conf", "configuration", _with_slots)

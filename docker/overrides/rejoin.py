@@ -3,7 +3,7 @@
 Before crash recovery, Patroni 4.1 archives what waits and forgets what was archived; before
 pg_rewind it therefore archives nearly all again, and goes on when that fails. Here the marks
 survive, and only what waits goes to archive_command, which keeps it on this node
-(docker/backup/keep-wal). Imported by api.py.
+(docker/backup/keep-wal).
 """
 
 from __future__ import annotations
@@ -14,11 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
+from monitor.node import Node
+from monitor.rewind import common_wal_kept
 from patroni.dcs import Leader
 from patroni.postgresql.rewind import Rewind
 
-_recover, _archive = Rewind.ensure_clean_shutdown, Rewind._archive_ready_wals
-_execute, _rewind = Rewind.execute, Rewind.pg_rewind
+from overrides import override, require
 
 
 def _recover_with_marks(rewind: Rewind) -> object:
@@ -35,8 +36,6 @@ def _recover_with_marks(rewind: Rewind) -> object:
 
 def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
     """A rewind that fails halfway leaves no usable data; Patroni asks again at its next round."""
-    from monitor.node import Node  # noqa: PLC0415  # only on the path of a node's Patroni
-
     with suppress(psycopg.Error):  # Patroni looks at the connection itself
         if error := Node().unreadable(leader.name, relations=False):
             logging.error("pas de pg_rewind depuis %s : %s", leader.name, error)
@@ -45,14 +44,14 @@ def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
 
 
 def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
-    from monitor.rewind import common_wal_kept  # noqa: PLC0415  # as above
-
     with common_wal_kept():
         _archive(rewind)
         return _rewind(rewind, source)
 
 
-Rewind._archive_ready_wals = Rewind.cleanup_archive_status = lambda _: None
-Rewind.ensure_clean_shutdown = _recover_with_marks
-Rewind.execute = _execute_if_readable
-Rewind.pg_rewind = _keep_then_rewind
+require(Rewind, "_postgresql")
+override(Rewind, "cleanup_archive_status", "", lambda _: None)
+_archive = override(Rewind, "_archive_ready_wals", "", lambda _: None)
+_recover = override(Rewind, "ensure_clean_shutdown", "", _recover_with_marks)
+_execute = override(Rewind, "execute", "leader", _execute_if_readable)
+_rewind = override(Rewind, "pg_rewind", "conn_kwargs", _keep_then_rewind)

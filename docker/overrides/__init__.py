@@ -1,0 +1,45 @@
+"""What we change in Patroni (docs/differences.md), each change checked against what it replaces.
+
+Patroni's api.py and dcs/etcd3.py end with an import of these modules, and the image's build imports
+both: it fails when a name is gone, or a method has other parameters.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+
+class MismatchError(Exception):
+    """Not an ImportError, which Patroni would ignore when it looks for its DCS."""
+
+
+def method(owner: type, name: str, parameters: str) -> Callable[..., Any]:
+    """Return one of Patroni's methods, if it has these parameters after ``self``."""
+    found: Callable[..., Any] | None = getattr(owner, name, None)
+    if not inspect.isfunction(found):
+        raise MismatchError(f"{owner.__name__}.{name} is gone")
+    # catch_etcd_errors hides the signature of what it wraps.
+    inner = inspect.getclosurevars(found).nonlocals.get("func", found)
+    actual = " ".join([*inspect.signature(inner).parameters][1:])
+    if actual != parameters:
+        raise MismatchError(f"{owner.__name__}.{name} takes ({actual}), not ({parameters})")
+    return found
+
+
+def override(
+    owner: type, name: str, parameters: str, ours: Callable[..., Any]
+) -> Callable[..., Any]:
+    """Replace a `method`, and return Patroni's own."""
+    found = method(owner, name, parameters)
+    setattr(owner, name, ours)
+    return found
+
+
+def require(owner: object, *names: str) -> None:
+    """Check that a module or a class has these attributes, or that a constructor names them."""
+    constructors = (vars(base).get("__init__") for base in getattr(owner, "__mro__", ()))
+    known = {n for one in constructors if inspect.isfunction(one) for n in one.__code__.co_names}
+    if gone := sorted({*names} - known - {*dir(owner)}):
+        raise MismatchError(f"{owner} has no {', '.join(gone)}")

@@ -1,0 +1,119 @@
+"""etcd for Patroni and patronictl: who is there and how each is, not where he lives or what to run.
+
+Whoever holds a member of etcd, or Patroni's password there, writes what every pod reads, and
+Patroni 4.1.5 believes all of it: commands (``restore_command``, ``create_replica_methods``), the
+name of a parameter that goes on after a line break, an address to which it then shows passwords.
+
+Here a value is believed where patroni.yml expects one: the settings that it shares, and what its
+members say of themselves.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import yaml
+from patroni.dcs.etcd3 import AuthFailed, AuthNotEnabled, Etcd3, Etcd3Error, PatroniEtcd3Client
+
+from overrides import filters, method, override, require
+
+logger = logging.getLogger(__name__)
+CONFIGURATION = Path("/etc/citadelle/patroni.yml")
+
+
+def _init_nearest(dcs: Etcd3, config: dict[str, Any], mpp: object) -> None:
+    # Without « shared », as in patronictl.yml, the operator sees /config as it is.
+    dcs._members, dcs._shared = config["members"], config.get("shared")
+    dcs._warned = dcs._history = None
+    # The highest number that a node has used, for promotion.py.
+    dcs.timeline_taken = 0
+    _init(dcs, config, mpp)
+    # Patroni takes any member. The first in its file lives on this machine, if one does: no
+    # other machine's death costs it the seconds in which it would be promoted.
+    dcs._client.set_base_uri(f"https://{config['hosts'][0]}")
+    dcs._client.authenticate = partial(_authenticate, dcs)
+    # By etcd's last answer. Not by the token, which is gone while either thread logs in.
+    dcs._without_users = not dcs._client._token
+
+
+def _authenticate(dcs: Etcd3, **options: Any) -> bool:  # noqa: ANN401  # Patroni's
+    """Log in again; with the password that was delivered since, if the known one is refused.
+
+    `invoke rotate` changes it while Patroni runs: a primary that etcd refuses steps down.
+    """
+    client = dcs._client
+    request = options.get("auth_request_func") or client.call_rpc
+    options["auth_request_func"] = partial(_noted, dcs, request)
+    try:
+        return bool(_login(client, **options))
+    except AuthFailed:
+        delivered = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))["etcd3"]
+        if delivered["password"] == client.password:
+            raise
+        client.password = delivered["password"]
+        return bool(_login(client, **options))
+
+
+def _noted(dcs: Etcd3, request: Callable[..., object], *arguments: object) -> object:
+    try:
+        answer = request(*arguments)
+    except AuthNotEnabled:
+        dcs._without_users = True
+        raise
+    dcs._without_users = False
+    return answer
+
+
+def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
+    """Refuse an etcd without users: it has lost its data, and the first to come would lead."""
+    if dcs._without_users:
+        dcs.retry(dcs._client.authenticate)
+    found = _load(dcs, path)
+    if dcs._without_users:
+        raise Etcd3Error("etcd a perdu ses données : « invoke up »")
+    return found
+
+
+def _from_filtered_nodes(dcs: Etcd3, nodes: dict[str, dict[str, Any]]) -> object:
+    if dcs._shared and f"quarantine/{dcs._name}" in nodes:
+        # Before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
+        sys.exit(f"{dcs._name} est en quarantaine : voir « invoke status ».")
+    dcs.timeline_taken = filters.taken(nodes)
+    dcs._history = nodes.get("history", {}).get("value")
+    kept = {key: node for key, node in nodes.items() if not key.startswith(dcs._MEMBERS)}
+    for name, addresses in dcs._members.items():
+        if node := nodes.get(dcs._MEMBERS + name):
+            value = json.dumps(filters.member(filters.parsed(node["value"]), addresses))
+            kept[dcs._MEMBERS + name] = node | {"value": value}
+    if dcs._shared and (node := nodes.get(dcs._CONFIG)):
+        kept[dcs._CONFIG] = node | {"value": json.dumps(_believed(dcs, node))}
+    return _from_nodes(dcs, kept)
+
+
+def _set_changed_history(dcs: Etcd3, value: str) -> bool:
+    """Write only a change: after a skipped timeline, Patroni would write it at each round."""
+    return value == dcs._history or bool(_set_history(dcs, value))
+
+
+def _believed(dcs: Etcd3, node: dict[str, Any]) -> object:
+    found = filters.parsed(node["value"])
+    believed = filters.shared(found, dcs._shared | {"pause": False})
+    if found != believed and dcs._warned != node["mod_revision"]:
+        dcs._warned = node["mod_revision"]
+        logger.warning("etcd : /config dépasse ce que partage patroni.yml, ignoré : %r", found)
+    return believed
+
+
+require(Etcd3, "_client", "_name", "_CONFIG", "_MEMBERS", "retry")
+require(PatroniEtcd3Client, "_token", "password", "call_rpc", "set_base_uri")
+_login = method(PatroniEtcd3Client, "authenticate", "retry auth_request_func")
+_init = override(Etcd3, "__init__", "config mpp", _init_nearest)
+_load = override(Etcd3, "_postgresql_cluster_loader", "path", _load_if_it_has_users)
+_from_nodes = override(Etcd3, "_cluster_from_nodes", "nodes", _from_filtered_nodes)
+_set_history = override(Etcd3, "set_history_value", "value", _set_changed_history)

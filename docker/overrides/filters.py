@@ -1,0 +1,48 @@
+"""What a pod accepts of the values that it reads in etcd; etcd3.py applies it."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+WORD = re.compile(r"\w*")
+# What Patroni writes of a member (Ha.touch_member, 4.1.5), without its two addresses.
+STATE = frozenset(
+    {"checkpoint_after_promote", "pause", "pending_restart", "pending_restart_reason"}
+    | {"receive_lsn", "replay_lsn", "replication_state", "role", "scheduled_restart", "state"}
+    | {"tags", "timeline", "version", "xlog_location"}
+)
+
+
+def shared(found: Any, ours: Any) -> Any:  # noqa: ANN401  # JSON
+    """Return ``found`` as far as ``ours`` has the same names and the same types of plain values."""
+    if isinstance(ours, dict):
+        given = found if isinstance(found, dict) else {}
+        return {name: shared(given[name], value) for name, value in ours.items() if name in given}
+    if isinstance(ours, list):  # nothing in it is the operator's to change
+        return ours
+    plain = type(found) is type(ours) and (not isinstance(found, str) or WORD.fullmatch(found))
+    return found if plain else ours
+
+
+def member(found: Any, addresses: dict[str, str]) -> dict[str, Any]:  # noqa: ANN401  # JSON
+    """Return what a member says of its state; its addresses are those that we know."""
+    given = found if isinstance(found, dict) else {}
+    return {name: given[name] for name in STATE & given.keys()} | addresses
+
+
+def parsed(text: str) -> Any:  # noqa: ANN401  # JSON
+    """Return None for what is not JSON."""
+    try:
+        return json.loads(text)
+    except ValueError:
+        return None
+
+
+def taken(nodes: dict[str, dict[str, Any]]) -> int:
+    """Return the highest timeline of a member, or that docker/monitor/history.py has noted."""
+    noted = f"timelines/{nodes.get('initialize', {}).get('value')}"
+    rows = (parsed(n["value"]) for k, n in nodes.items() if k == noted or k.startswith("members/"))
+    numbers = (row.get("timeline") for row in rows if isinstance(row, dict))
+    return max((number for number in numbers if isinstance(number, int)), default=0)

@@ -1,0 +1,139 @@
+"""Cases for the pinned Patroni, run by the Python of a node: ``python - CASE``.
+
+Its own methods run on objects that have no server behind them.
+"""
+
+import json
+import sys
+import tempfile
+from pathlib import Path
+from unittest import TestCase
+from unittest.mock import MagicMock, patch
+
+import psutil
+import yaml
+from patroni.api import RestApiHandler
+from patroni.collections import CaseInsensitiveDict
+from patroni.dcs import etcd3
+from patroni.ha import Ha
+from patroni.postgresql import Postgresql
+from patroni.postgresql.config import ConfigHandler
+from patroni.postgresql.mpp import Null
+from patroni.postgresql.rewind import Rewind
+
+NODE = yaml.safe_load(Path("/etc/citadelle/patroni.yml").read_text())
+raises = TestCase().assertRaisesRegex
+
+
+def case_metrics_have_the_monitor_s():
+    """No other answer does."""
+    for path in ("/metrics", "/patroni"):
+        handler = MagicMock(path=path)
+        RestApiHandler.write_response(handler, 200, "own\n", content_type="text/plain")
+        (body,) = handler.wfile.write.call_args.args
+        assert body.startswith(b"own\n")
+        assert (b"citadelle_checksum_failures" in body) == (path == "/metrics")
+
+
+def case_health_check_asks_no_timeline_without_a_leader():
+    """An election still gets it."""
+    server = MagicMock(get_replica_timeline=lambda: 7)
+    handler = MagicMock(path="/replica", path_query={})
+    handler.server.patroni.dcs.cluster = None
+    handler.get_postgresql_status = lambda: {
+        leader: Postgresql.replica_cached_timeline(server, leader) for leader in (None, 7)
+    }
+    RestApiHandler.do_GET(handler)
+
+    assert handler._write_status_response.call_args.args[1] == {None: None, 7: 7}
+    assert handler.get_postgresql_status() == {None: 7, 7: 7}
+
+
+def case_demotion_reads_no_archive_command():
+    """It takes two ``postgres -C``; a rewind afterwards gets it."""
+    loop, server = MagicMock(), MagicMock()
+    server.get_guc_value.side_effect = {"archive_mode": "on", "archive_command": "push"}.get
+    loop._rewind.get_archive_command = Rewind(server).get_archive_command
+    Ha.demote(loop, "offline")
+
+    assert (loop.state_handler.stop.call_count, server.get_guc_value.call_count) == (1, 0)
+    assert loop._rewind.get_archive_command() == "push"
+
+
+def case_lock_is_released_early_only_behind_a_slow_archiver():
+    """Patroni's callback sleeps a second: a postmaster that ends is not worth it."""
+    for ends in (True, False):
+        server, release = MagicMock(wal_dir="/nonexistent"), MagicMock()
+        server._do_stop = Postgresql._do_stop.__get__(server)
+        server.controldata.return_value = {"Database cluster state": "shut down"}
+        server.latest_checkpoint_locations.return_value = (20, 10)
+        server.is_running().signal_stop.return_value = None
+        server.is_running().wait.side_effect = [0 if ends else psutil.TimeoutExpired(2), 0]
+
+        assert Postgresql.stop(server, "fast", on_shutdown=release)
+        assert [call.args for call in release.call_args_list] == ([] if ends else [(20, 10)])
+
+
+def case_logical_consumers_wait_for_the_synchronous_standbys():
+    """As written in postgresql.conf; for nobody when there is none."""
+    for names, slots in (("2 (pg2,pg3)", ["'pg2,pg3'"]), ("pg2", ["'pg2'"]), ("*", [])):
+        with tempfile.NamedTemporaryFile("r") as file:
+            handler = MagicMock(_config={"custom_conf": "base"}, pg_version=170000)
+            handler._postgresql_conf, handler._postgresql.major_version = file.name, 170000
+            handler.config_writer = ConfigHandler.config_writer.__get__(handler)
+            handler._server_parameters = CaseInsensitiveDict({"synchronous_standby_names": names})
+            ConfigHandler.write_postgresql_conf(handler)
+            found = [line.split()[2] for line in file if "synchronized_standby_slots" in line]
+        assert found == slots
+
+
+def _dcs(keys, **more):
+    """Return a client of the real etcd, as patronictl's, that reads these keys instead."""
+    own = {name: NODE[name] for name in ("name", "scope", "namespace")}
+    dcs = etcd3.Etcd3(
+        NODE["etcd3"] | own | {"patronictl": True, "retry_timeout": 60} | more, Null()
+    )
+    dcs._client.get_cluster = lambda path: [
+        {"key": path + key, "value": json.dumps(value), "mod_revision": "1", "lease": "1"}
+        for key, value in keys.items()
+    ]
+    return dcs
+
+
+def case_keys_are_filtered():
+    """By Patroni's public way; patronictl, which shares nothing, sees /config as it is."""
+    keys = {
+        "config": {"ttl": 25, "standby_cluster": {"restore_command": "evil"}},
+        "members/pg2": {"conn_url": "postgres://evil/postgres", "timeline": 4},
+        "members/192.0.2.1": {"state": "running"},
+    }
+    dcs = _dcs(keys)
+    found = dcs.get_cluster()
+
+    assert found.config.data == {"ttl": 25}
+    assert [one.conn_url for one in found.members] == [NODE["etcd3"]["members"]["pg2"]["conn_url"]]
+    assert dcs.timeline_taken == 4
+    assert dcs._client._base_uri == f"https://{NODE['etcd3']['hosts'][0]}"
+    assert _dcs(keys, shared=None).get_cluster().config.data == keys["config"]
+
+
+def case_quarantined_node_stops():
+    """Before it could start PostgreSQL."""
+    with raises(SystemExit, "quarantaine"):
+        _dcs({f"quarantine/{NODE['name']}": 1}).get_cluster()
+
+
+def case_etcd_without_users_is_refused_until_it_has_some():
+    """It has lost its data. A login that is under way, without a token, is not that."""
+    dcs = _dcs({"initialize": 1})
+    with patch.object(dcs._client, "call_rpc", side_effect=etcd3.AuthNotEnabled):
+        dcs._client._token = None
+        assert dcs.get_cluster().initialize
+        dcs._client.authenticate()
+        with raises(etcd3.Etcd3Error, ""):
+            dcs.get_cluster()
+    assert dcs.get_cluster().initialize
+
+
+globals()[f"case_{sys.argv[1]}"]()
+print("passed")

@@ -1,0 +1,21 @@
+"""docker/announce/probe.c leaves the monitor's logins out of the log, and nobody else's."""
+
+from datetime import UTC, datetime
+
+import psycopg
+from monitor.node import NAME
+
+from citadelle.clients import connect, engine
+from tests.probes import logs
+
+
+def test_name_alone_hides_no_login(cluster, leader):
+    """The superuser takes it on the node's socket, then an application from outside."""
+    s, topology, start = cluster.settings, cluster.topology, datetime.now(UTC)
+    way = f"host=/run/postgresql port={s.pg_port} user={s.postgres_user} dbname=postgres"
+    engine.execute(topology.container(leader), "psql", f"{way} application_name={NAME}", "-c", "")
+    psycopg.connect(**connect.parameters(cluster, "rw") | {"application_name": NAME}).close()
+
+    own = logs.wait(topology, [leader], start, "connection authorized", NAME, s.app_user)
+    said = logs.since(topology, leader, start)
+    assert [line for line in said if "connection authorized" in line and NAME in line] == [own]

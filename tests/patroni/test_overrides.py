@@ -1,0 +1,43 @@
+"""docker/overrides against the Patroni of the image."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+from citadelle.deploy import compose
+
+CASES = Path(__file__).with_name("_overrides.py").read_text()
+# The build's own import, from a copy of Patroni that sed has changed.
+CHANGED = """
+cp -r /opt/patroni/lib/python3*/site-packages/patroni /tmp; cd /tmp; sed -i "$2" "patroni/$1"
+python3 -c 'import patroni.api, patroni.dcs.etcd3'
+"""
+
+
+@pytest.mark.parametrize("case", re.findall(r"def case_(\w+)", CASES))
+def test_case(topology, case):
+    """In a process of its own, beside the node's Patroni."""
+    argv = ("/opt/patroni/bin/python3", "-", case)
+
+    assert engine.execute(topology.container("pg1"), *argv, stdin=CASES.encode()) == "passed\n"
+
+
+@pytest.mark.parametrize(
+    ("file", "change", "said"),
+    [
+        ("dcs/etcd3.py", "s/_cluster_from_nodes/_parse/", "_cluster_from_nodes is gone"),
+        ("dcs/etcd3.py", r"s/\._token/._ticket/g", "has no _token"),
+        ("ha.py", "s/def demote(self, /&why, /", "Ha.demote takes .why mode."),
+        ("postgresql/__init__.py", "s/STOP_POLLING_/STOP_/", "has no STOP_POLLING_INTERVAL"),
+    ],
+)
+def test_another_patroni_is_refused(cluster, file, change, said):
+    """A renamed method or attribute, another signature."""
+    image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])
+
+    with pytest.raises(CitadelleError, match=said):
+        image.run("sh", "-ec", CHANGED, "sh", file, change)

@@ -95,7 +95,7 @@ etcd3:
       api_url: https://pg9:8008/patroni
   # Configuration partagée. Patroni l'écrit dans etcd au premier démarrage, puis l'y relit ; « invoke
   # up » la remet à ces valeurs si .env a changé. De ce qu'il relit, il ne retient que ces réglages
-  # et la pause : ni un autre nom, ni autre chose qu'un nombre ou un mot (docker/patroni/etcd3.py).
+  # et la pause : ni un autre nom, ni autre chose qu'un nombre ou un mot (docker/overrides/etcd3.py).
   shared: &shared
     # Durée du bail du primaire, en secondes : sans renouvellement, une élection commence.
     ttl: 30

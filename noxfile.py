@@ -19,7 +19,8 @@ nox.options.default_venv_backend = "none"
 
 
 def _python(session: nox.Session, *argv: str) -> None:
-    session.run(sys.executable, "-m", *argv)
+    # After Ctrl-C, Nox would kill pytest before its fixtures remove their cluster.
+    session.run(sys.executable, "-m", *argv, interrupt_timeout=None)
 
 
 def _layer(session: nox.Session, name: str, *options: str) -> None:
@@ -32,16 +33,9 @@ def lint(session: nox.Session) -> None:
     _python(session, "ruff", "check", ".")
     _python(session, "ruff", "format", "--check", ".")
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
-    scripts = ["bootstrap", ".ci/run", "docker/tools/citadelle-etcdctl"]
-    scripts += ["docker/backup/pgbackrest-push", "docker/pgbouncer/start", "docker/vip/start"]
-    scripts += [f"docker/pod/{name}" for name in ("hold", "guard", "relay", "resolve")]
-    scripts += ["docker/log/keep", "docker/succession/start", "docker/watch/measure"]
-    scripts += [
-        "docker/monitor/fetch-wal",
-        "docker/monitor/delta-restore",
-        "docker/backup/keep-wal",
-    ]
-    scripts += sorted(str(path) for path in Path("scripts").glob("*.sh"))
+    programs = (path for path in Path("docker").rglob("*") if path.is_file() and not path.suffix)
+    scripts = ["bootstrap", ".ci/run", *map(str, sorted(Path("scripts").glob("*.sh")))]
+    scripts += sorted(str(path) for path in programs if path.read_bytes().startswith(b"#!/bin/"))
     session.run("shellcheck", *scripts, external=True)
 
 
@@ -54,7 +48,7 @@ def types(session: nox.Session) -> None:
 @nox.session
 def unit(session: nox.Session) -> None:
     """Tests unitaires, sans Docker, sur tous les processeurs."""
-    _layer(session, "unit", "--numprocesses=auto")
+    _layer(session, "unit", "--numprocesses=logical")
 
 
 @nox.session(default=False, tags=["cluster"])

@@ -15,6 +15,7 @@ from citadelle.apply import removal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE, Home
+from citadelle.clients import engine
 from citadelle.machines import site
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -32,6 +33,13 @@ SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 def home(purpose: str) -> Home:
     """Return the home of this checkout's sandbox for a purpose (``verify``, ``lifecycle``)."""
     return Home(SITE / "build" / purpose)
+
+
+def in_use() -> dict[Home, list[str]]:
+    """Return the containers of each of this checkout's sandboxes that has some."""
+    purposes = (file.parent.name for file in SITE.glob("build/*/.env"))
+    found = {home(one): engine.names("container", cluster=_name(one)) for one in purposes}
+    return {place: names for place, names in found.items() if names}
 
 
 def prepare(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,7 +11,10 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 
-CI, COMPLETE = "--ci", "--complet"
+CI, COMPLETE, RESUME = "--ci", "--complet", "--resume"
+TIMEOUT = re.compile(r"--timeout=([1-9]\d{0,3})")
+# A stage hangs when no test has ended for so long; the first may have to build every image.
+SILENT_MINUTES = 30
 WITHOUT_TESTS = ("lint", "types")
 STATIC = (*WITHOUT_TESTS, "unit")
 LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
@@ -38,8 +42,12 @@ LEVELS: Mapping[str, Markers] = {
         "unit": "not slow and (essential or not lengthy)",
         **dict.fromkeys(("busy", "backup", "airgap"), ESSENTIAL),
     },
-    # These two sessions are the two halves of one folder.
-    COMPLETE: {**dict.fromkeys(STAGES, ""), "security": None, "attacks": None},
+    COMPLETE: {
+        **dict.fromkeys(STAGES, "not variant"),
+        # These two sessions are the two halves of one folder.
+        "security": "not disruptive",
+        "attacks": "disruptive and not variant",
+    },
 }
 
 
@@ -54,12 +62,15 @@ class Selection:
     impossible: Mapping[str, str]
     # Slow tests load the cluster for minutes: never the operator's own.
     sandbox_only: bool
+    resume: bool
+    silent_minutes: int
 
 
 def select(argv: Sequence[str]) -> Selection:
     """Return what a command line asks for: a level, some stages, or some stages of a level."""
-    if unknown := sorted({*argv} - {*LEVELS, *STAGES}):
-        known = ", ".join((*LEVELS, *STAGES))
+    minutes = {word: int(found[1]) for word in argv if (found := TIMEOUT.fullmatch(word))}
+    if unknown := sorted({*argv} - {*LEVELS, RESUME, *minutes, *STAGES}):
+        known = ", ".join((*LEVELS, RESUME, "--timeout=MINUTES", *STAGES))
         raise CitadelleError(f"Étape inconnue : {', '.join(unknown)} (connues : {known}).")
     if CI in argv and COMPLETE in argv:
         raise CitadelleError(f"{CI} ou {COMPLETE}, pas les deux.")
@@ -75,6 +86,8 @@ def select(argv: Sequence[str]) -> Selection:
         apart=[name for name in markers if name not in (*STATIC, *shared)],
         impossible=impossible,
         sandbox_only=COMPLETE in argv,
+        resume=RESUME in argv,
+        silent_minutes=max(minutes.values(), default=SILENT_MINUTES),
     )
 
 

@@ -7,44 +7,35 @@ beside whatever runs, and removes it afterwards. Goes on past a failing stage.
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
 from citadelle.apply import lifecycle
-from citadelle.base import pages, progress
+from citadelle.base import files, pages, progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
 from citadelle.base.workspace import home as current_home
+from citadelle.clients import engine
 from citadelle.deploy import containers
 from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox, selection
+from citadelle.prove import results, sandbox, selection, watchdog
+from citadelle.prove.results import Results, Stage
 from citadelle.prove.selection import STAGES, WITHOUT_TESTS, Selection
 
 # Of each failure, so many lines are repeated at the end; the report has all of it.
 FAILURE_LINES = 25
-
-
-@dataclass(frozen=True)
-class Stage:
-    """How one stage ended; ``problem`` is empty when it passed."""
-
-    name: str
-    seconds: float
-    passed: int = 0
-    failed: int = 0
-    skipped: int = 0
-    problem: str = ""
+# Of each container's log, when a stage hangs.
+LOG_LINES = 500
 
 
 def main(argv: list[str]) -> int:
@@ -54,27 +45,33 @@ def main(argv: list[str]) -> int:
     except CitadelleError as error:
         console.print(plain(str(error)))
         return 2
-    console.print(f"Étapes : {', '.join(wanted.markers)}.")
-    stages = [_run(name, {}, wanted) for name in wanted.static]
-    stages += _cluster_stages(wanted)
-    stages += [_run(name, {}, wanted) for name in wanted.apart]
+    kept = Results(REPORTS)
+    console.print(f"Sources : {kept.tree}. Étapes : {', '.join(wanted.markers)}.")
+    try:
+        stages = [_stage(name, {}, wanted, kept) for name in wanted.static]
+        stages += _cluster_stages(wanted, kept)
+        stages += [_stage(name, {}, wanted, kept) for name in wanted.apart]
+    except KeyboardInterrupt:
+        console.print("Interrompu ; avec --resume, la même commande reprend à cette étape.")
+        return 130
     for name, reason in wanted.impossible.items():
         console.print(f"[yellow]⚠[/] Sans l'étape {name} : elle demande {reason}.")
     _report(stages)
     return 1 if any(stage.problem for stage in stages) else 0
 
 
-def _cluster_stages(wanted: Selection) -> list[Stage]:
+def _cluster_stages(wanted: Selection, kept: Results) -> list[Stage]:
     """Run the stages that share one cluster."""
-    if not wanted.shared:
-        return []
+    earlier = [*filter(None, (_earlier(name, wanted, kept) for name in wanted.shared))]
+    if len(earlier) == len(wanted.shared):
+        return earlier
     stages: list[Stage] = []
     start = time.monotonic()
     try:
         with _cluster(wanted) as environment:
             stages.append(Stage("cluster", time.monotonic() - start))
             for name in wanted.shared:
-                stages.append(_run(name, environment, wanted))
+                stages.append(_stage(name, environment, wanted, kept))
             start = time.monotonic()  # only the removal is left: what the stages showed stays
     except CitadelleError as error:
         console.print(f"[red]✘[/] {error}")
@@ -114,7 +111,55 @@ def _running(place: Home) -> bool:
     return True
 
 
-def _run(name: str, environment: dict[str, str], wanted: Selection) -> Stage:
+def _scope(name: str, wanted: Selection) -> str:
+    """Return what, beside the sources, decides which tests run and on which cluster."""
+    own = name in wanted.shared and not wanted.sandbox_only
+    words = (wanted.markers[name], os.environ.get("PYTEST_ADDOPTS"), own and current_home().path)
+    return " ; ".join(str(word) for word in words if word)
+
+
+def _earlier(name: str, wanted: Selection, kept: Results) -> Stage | None:
+    return kept.passed(name, _scope(name, wanted)) if wanted.resume else None
+
+
+def _stage(name: str, environment: dict[str, str], wanted: Selection, kept: Results) -> Stage:
+    """Run a stage and keep its result, unless it has passed and the run resumes."""
+    if earlier := _earlier(name, wanted, kept):
+        return earlier
+    kept.keep(Stage(name, 0, problem="inachevée"), _scope(name, wanted))
+    unchanged = results.tree() == kept.tree
+    stage = _run(name, environment, wanted, kept.folder / f"{name}.log")
+    if unchanged and results.tree() == kept.tree:
+        kept.keep(stage, _scope(name, wanted))
+    else:
+        console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
+    console.print(f"Étape {name} : {plain(stage.problem) or 'réussie'} ({duration(stage.seconds)})")
+    return stage
+
+
+def _save_logs(environment: dict[str, str], path: Path) -> None:
+    """Write the end of each log of the clusters that a stage may have used."""
+    said = []
+    try:
+        names = {name for found in sandbox.in_use().values() for name in found}
+        if place := environment.get(HOME_VARIABLE):
+            names.update(engine.names("container", cluster=Cluster.load(Home(Path(place))).name))
+        for name in sorted(names):
+            said += [f"==> {name} <==", engine.logs(name, lines=LOG_LINES)]
+    except CitadelleError as error:
+        said.append(str(error))
+    files.replace(path, "\n".join(said or ["Aucun conteneur sur ce moteur."]).encode(), 0o600)
+
+
+def _remove_cluster(since: float) -> None:
+    """Remove the sandbox that a killed stage has made: the next ones need the machine."""
+    with suppress(CitadelleError):
+        for place in sandbox.in_use():
+            if place.env_file.stat().st_mtime > since and place != sandbox.home("verify"):
+                sandbox.remove(place)
+
+
+def _run(name: str, environment: dict[str, str], wanted: Selection, logs: Path) -> Stage:
     console.rule(name)
     start = time.monotonic()
     argv = [sys.executable, "-m", "nox", "--session", name]
@@ -124,11 +169,13 @@ def _run(name: str, environment: dict[str, str], wanted: Selection) -> Stage:
         argv += ["--", f"--junitxml={junit}"]
         if (marker := wanted.markers[name]) is not None:
             argv += ["-m", marker]
-    code = subprocess.run(  # our own interpreter and session names
-        argv, cwd=ROOT, env={**os.environ, **environment}, check=False
-    ).returncode
+    silence = 60 * wanted.silent_minutes
+    code = watchdog.run(argv, environment, silence, lambda: _save_logs(environment, logs))
     seconds = time.monotonic() - start
     problem = f"code {code}" if code else ""
+    if code is None:
+        _remove_cluster(time.time() - seconds)
+        problem = f"bloquée depuis {duration(silence)}, arrêtée ; voir {logs.relative_to(ROOT)}"
     if name in WITHOUT_TESTS:
         return Stage(name, seconds, problem=problem)
     return _counted(name, seconds, junit, problem)
@@ -160,6 +207,7 @@ def _report(stages: list[Stage]) -> None:
     grid = progress.table("Vérification", "Étape", "Résultat", *numbers, numbers=numbers)
     for s in stages:
         verdict = f"[red]✘ {plain(s.problem)}[/]" if s.problem else "[green]✔[/]"
+        verdict += " (déjà réussie)" if s.resumed else ""
         counts = (str(s.passed), str(s.failed), str(s.skipped))
         grid.add_row(s.name, verdict, *counts, f"{s.seconds:.0f}")
     console.print(grid)
@@ -194,7 +242,11 @@ def _write(stages: list[Stage]) -> None:
 
 def _failures(stages: list[Stage]) -> Iterator[tuple[str, str]]:
     """Yield each failed test of these stages and what pytest said; other runs left files too."""
-    ran = [stage.name for stage in stages if stage.name in {*STAGES} - {*WITHOUT_TESTS}]
+    ran = [
+        stage.name
+        for stage in stages
+        if stage.problem and stage.name in {*STAGES} - {*WITHOUT_TESTS}
+    ]
     for junit in (path for name in ran if (path := _junit(name)).is_file()):
         for case in ElementTree.parse(junit).getroot().iter("testcase"):  # noqa: S314  # our own
             for kind in ("failure", "error"):

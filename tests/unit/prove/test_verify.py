@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -10,7 +11,6 @@ from contextlib import nullcontext
 from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -18,8 +18,8 @@ import noxfile
 from citadelle.apply import lifecycle
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.prove import sandbox, selection, verify
-from citadelle.prove.verify import Stage
+from citadelle.prove import results, sandbox, selection, verify, watchdog
+from citadelle.prove.results import Stage
 from tests.unit import factory
 
 
@@ -34,6 +34,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """Have the reports in a directory of the test's own."""
     monkeypatch.setattr(verify, "ROOT", tmp_path)
     monkeypatch.setattr(verify, "REPORTS", tmp_path / "reports")
+    monkeypatch.setattr(results, "tree", lambda: "tree")
     (tmp_path / "reports" / "junit").mkdir(parents=True)
     return tmp_path / "reports"
 
@@ -46,7 +47,7 @@ class Nox:
         self.ran: list[str] = []
         self.essential: list[str] = []
 
-    def run(self, argv: Sequence[str], **_options: Any) -> SimpleNamespace:  # noqa: ANN401
+    def run(self, argv: Sequence[str], *_):
         """Play one session."""
         name = argv[argv.index("--session") + 1]
         self.ran.append(name)
@@ -54,7 +55,7 @@ class Nox:
         if name in self.suites:
             path = next(word for word in argv if word.startswith("--junitxml="))
             Path(path.partition("=")[2]).write_text(self.suites[name], encoding="utf-8")
-        return SimpleNamespace(returncode=self.codes.get(name, 0))
+        return self.codes.get(name, 0)
 
 
 def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
@@ -69,27 +70,27 @@ def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
 
 
 def test_complete_run_leaves_no_test_out(monkeypatch, reports):
-    """Every folder of tests is run, and no marker excludes any of them."""
+    """Every folder of tests is run, and only variants are excluded."""
     markers = {}
 
-    def pytest_(*argv):
+    def pytest_(*argv, **_):
         given = [after for before, after in pairwise(argv[2:]) if before == "-m"]
         markers.setdefault(argv[3], set()).add(given[-1] if given else "")
 
-    def nox(argv, **_):
+    def nox(argv, *_):
         if "--" in argv:
             session = SimpleNamespace(run=pytest_, posargs=argv[argv.index("--") + 1 :])
             getattr(noxfile, argv[argv.index("--session") + 1])(session)
-        return SimpleNamespace(returncode=0)
+        return 0
 
     monkeypatch.setattr(verify, "_cluster", lambda _: nullcontext({}))
     monkeypatch.setattr(selection, "_impossible", dict)
-    monkeypatch.setattr(subprocess, "run", nox)
+    monkeypatch.setattr(watchdog, "run", nox)
     verify.main(["--complet"])
     folders = {"/".join(p.relative_to(ROOT).parts[:2]) for p in ROOT.glob("tests/**/test_*.py")}
 
-    assert markers == {folder: {""} for folder in folders} | {
-        "tests/security": {"disruptive", "not disruptive"}
+    assert markers == {folder: {"not variant"} for folder in folders} | {
+        "tests/security": {"disruptive and not variant", "not disruptive"}
     }
 
 
@@ -121,7 +122,7 @@ def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, 
 
 def play(monkeypatch: pytest.MonkeyPatch, nox: Nox, *names: str) -> int:
     """Return the exit code of a verification of these stages."""
-    monkeypatch.setattr(subprocess, "run", nox.run)
+    monkeypatch.setattr(watchdog, "run", nox.run)
     return verify.main(list(names))
 
 
@@ -261,3 +262,80 @@ def test_cluster_that_comes_and_goes(monkeypatch: pytest.MonkeyPatch, reports: P
     """All is well."""
     assert play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd") == 0
     assert rows(reports) == [("cluster", ""), ("etcd", "")]
+
+
+def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports):
+    """A failure, other tests or other sources are no pass."""
+
+    def ran(*more, **codes):
+        nox = Nox(codes, unit=junit(tests=3))
+        play(monkeypatch, nox, "lint", "unit", *more)
+        return nox.ran
+
+    assert ran("--resume", lint=1) == ["lint", "unit"]
+    assert ran("--resume") == ["lint"]
+    assert ran("--resume") == []
+    assert json.loads((reports / "verify.json").read_text())[1]["passed"] == 3
+    assert ran(unit=1) == ["lint", "unit"]
+    assert ran("--resume") == ["unit"]
+    assert ran("--resume", "--complet") == ["lint", "unit"]
+    (reports / "verify/tree/lint.json").write_text("{")
+    assert ran("--resume", "--complet") == ["lint"]
+    monkeypatch.setattr(results, "tree", lambda: "other")
+    assert ran("--resume", "--complet") == ["lint", "unit"]
+
+
+@pytest.mark.usefixtures("apart")
+def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
+    """All that would share it have passed."""
+    play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
+    monkeypatch.setattr(lifecycle, "up", refuse)
+
+    assert play(monkeypatch, Nox(), "etcd", "--resume") == 0
+
+
+def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports):
+    """It is of neither tree."""
+    monkeypatch.setattr(results, "tree", iter(["tree", "tree", "edited", "tree"]).__next__)
+    play(monkeypatch, Nox(), "lint")
+
+    assert results.Results(reports).passed("lint", "") is None
+
+
+def test_tree_follows_sources_alone(tmp_path):
+    """Not what a run leaves, nor the operator's files."""
+    (tmp_path / "pyproject.toml").write_bytes((ROOT / "pyproject.toml").read_bytes())
+    (tmp_path / "tests/__pycache__").mkdir(parents=True)
+    seen = [results.tree(tmp_path)]
+    for name in (".env", "tests/__pycache__/a.pyc", "tests/a.py", "tasks.py"):
+        (tmp_path / name).write_text("1")
+        seen.append(results.tree(tmp_path))
+
+    assert [before != after for before, after in pairwise(seen)] == [False, False, True, True]
+
+
+def test_hung_stage_is_ended_with_its_children(monkeypatch, tmp_path):
+    """They ignore SIGINT, and still run when the logs are taken."""
+    monkeypatch.setattr(watchdog, "GRACE_SECONDS", 0.1)
+    os.mkfifo(pipe := tmp_path / "pipe")
+    argv = ["sh", "-c", 'trap "" INT; sleep 3600 > "$0" & wait', str(pipe)]
+    readers = []
+
+    assert watchdog.run(argv, {}, 0.1, lambda: readers.append(pipe.open())) is None
+    with readers[0] as reader:
+        assert reader.read() == ""  # once its writer is gone
+
+
+def test_output_and_code_pass_through(capfd):
+    """Both streams."""
+    assert watchdog.run(["sh", "-c", "echo a; echo b >&2; exit 3"], {}, 600, pytest.fail) == 3
+    assert capfd.readouterr().out == "a\nb\n"
+
+
+def test_hung_stage_fails_and_the_next_one_runs(monkeypatch, reports):
+    """The report says where the logs are."""
+    monkeypatch.setattr(sandbox, "in_use", dict)
+    assert play(monkeypatch, Nox({"lint": None}), "lint", "types", "--timeout=2") == 1
+    (_, problem), following = rows(reports)
+    assert problem.endswith("arrêtée ; voir reports/verify/tree/lint.log")
+    assert following == ("types", "")

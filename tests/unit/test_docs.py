@@ -248,3 +248,15 @@ def test_nobody_is_told_to_enter_an_unverified_bundle(page: Path) -> None:
     called = re.findall(r"^\s*[$#] (.*airgap-(?:verify|install)\b.*)$", text(page), re.M)
 
     assert [line for line in called if not re.match(r"(python3\S* -I |sha256sum )?/", line)] == []
+
+
+def test_differences_name_all_that_runs_inside_a_component():
+    """And only files that exist."""
+    page = (ROOT / "docs/differences.md").read_text()
+    named = {*re.findall(r"`(\w+/[\w.-]+)`", page)} - {"dcs/etcd3.py"}
+    patterns = ("*/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")
+    inside = {"/".join(p.parts[-2:]) for one in patterns for p in ROOT.glob(f"docker/{one}")}
+
+    assert inside - named == {"announce/announce.c"}
+    for name in named:
+        assert (ROOT / "docker" / name).is_file()

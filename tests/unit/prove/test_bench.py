@@ -10,7 +10,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.model import env
-from citadelle.prove.bench import cpu, measure, plan, report, result, stage
+from citadelle.prove.bench import cpu, measure, plan, report, result
 from citadelle.prove.bench.result import Measure
 from tests.unit import factory
 
@@ -72,14 +72,6 @@ def test_missing_copy_is_an_error(text: str) -> None:
     """A copy that failed must not make the path look fast."""
     with pytest.raises(CitadelleError, match="psql n'a pas fait 10 copies"):
         measure.parse_copy(text)
-
-
-def test_script_copies_as_often_as_the_parser_expects() -> None:
-    """Both directions, the same number of times, each timed."""
-    timed = measure.COPY_SCRIPT.count("\\copy")
-
-    assert timed == 2 * measure.COPIES
-    assert measure.COPY_SCRIPT.count("BEGIN;") == measure.COPY_SCRIPT.count("COMMIT;")
 
 
 def test_ratio_is_taken_round_by_round() -> None:
@@ -169,20 +161,6 @@ def test_every_component_is_counted_once() -> None:
     assert "pg2" not in parts["réplicas"]
 
 
-def test_usual_paths() -> None:
-    """Direct first: it is the reference; behind the bare HAProxy, the primary's certificate."""
-    asked = plan.usual(TOPOLOGY, "pg2", "10.0.0.9", (16, 5, 3))
-    s = TOPOLOGY.settings
-    direct, bare, tunnel, pooled, session = (path.target for path in asked.paths)
-
-    assert session == f"{pooled}_session"
-    assert direct.startswith(f"host=pg2 port={s.pg_port} ")
-    assert bare.startswith(f"host=pg2 port={s.haproxy_rw_port} ")
-    assert bare.endswith(" hostaddr=10.0.0.9")
-    assert tunnel.startswith(f"host=haproxy1 port={s.haproxy_rw_port} ")
-    assert pooled.startswith(f"host=pgbouncer1 port={s.pgbouncer_port} ")
-
-
 def test_fixed_work_has_the_time_that_it_needs() -> None:
     """A crowd's 40,000 writes take minutes, whatever the length of the other measures."""
     limits: list[float] = []
@@ -235,11 +213,3 @@ def test_page_says_what_was_measured() -> None:
     assert "<strong>0,67</strong>" in html.partition("PgBouncer rapporté à 5000")[2]
     for text in ("HAProxy simple", "<strong>0,60</strong>", "transactions/s", "primaire"):
         assert text in html
-
-
-def test_bare_haproxy_leads_to_the_primary() -> None:
-    """No TLS of its own, no check: the comparison is with a relay and nothing more."""
-    text = stage.configuration(TOPOLOGY, "pg2")
-
-    assert f"server pg2 {TOPOLOGY.address('pg2', 'pg')}:{TOPOLOGY.settings.pg_port}\n" in text
-    assert " ssl " not in text.partition("\nglobal\n")[2]

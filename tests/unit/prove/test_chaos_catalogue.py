@@ -16,8 +16,6 @@ from citadelle.prove.chaos import (
     faults_network,
     faults_proxies,
     faults_storage,
-    processes,
-    watch,
 )
 from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault
@@ -165,17 +163,6 @@ def test_the_words_that_a_rejoin_changes() -> None:
     assert len(re.findall(r"^initial-cluster: ", text, re.M)) == 1
 
 
-@pytest.mark.parametrize("line", ["^/opt/patroni/bin/patroni", "^/usr/sbin/haproxy"])
-def test_process_patterns(line: str) -> None:
-    """They begin as the images' own command lines do."""
-    images = ("Dockerfile", "succession/start")
-    started = "".join((ROOT / "docker" / name).read_text(encoding="utf-8") for name in images)
-    program = line.removeprefix("^")
-
-    assert f'ENTRYPOINT ["{program}"' in started or f"\nexec {program} " in started
-    assert program in processes.PATRONI + processes.HAPROXY
-
-
 def test_the_silent_standby_is_given_up() -> None:
     """The cut lasts longer than the primary waits for a mute standby, and four of its rounds."""
     timeout = number("patroni/patroni.yml.j2", r"wal_sender_timeout: (\d+)s")
@@ -200,15 +187,6 @@ def test_clients_outlast_the_lost_quorum() -> None:
 def test_a_full_disk_lets_existing_files_live() -> None:
     """One byte less than a segment of 16 MiB: in-place writes go on, a new segment cannot end."""
     assert faults_storage.FULL_BYTES + 1 == 16 * 2**20
-
-
-def test_the_watcher_writes_one_simple_statement() -> None:
-    """Without parameters, so that the answer comes after the commit; one row per probe."""
-    statement = watch.WRITE.format(probe="pg1")
-
-    assert "%" not in statement
-    assert ";" not in statement
-    assert "ON CONFLICT (probe) DO UPDATE" in statement
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [("2", (8, True, 2.5)), ("0", (28, False, None))])

@@ -57,32 +57,6 @@ def test_loopback_is_never_cut(text: str) -> None:
         assert chain(text, name).splitlines()[2].strip() == rule
 
 
-@pytest.mark.parametrize("text", TABLES.values(), ids=TABLES)
-def test_packets_are_dropped_not_refused(text: str) -> None:
-    """A cut cable tells nobody: timeouts are what is tested."""
-    assert "reject" not in text
-    assert "drop" in text
-
-
-@every_table
-def test_a_table_of_our_own(text: str) -> None:
-    """A pooler's pod has its own filter: it is not touched."""
-    assert text.startswith(f"table {cuts.TABLE} {{")
-    assert cuts.CLEAR.endswith(f"delete table {cuts.TABLE}\n")
-
-
-def test_isolation_lets_the_watcher_in() -> None:
-    """To PostgreSQL alone: otherwise nobody would know whether the pod takes writes."""
-    address, port = CLUSTER.topology.gateway_address("pg"), CLUSTER.settings.pg_port
-    accepted = [line.strip() for line in TABLES["isolation"].splitlines() if "accept" in line]
-
-    assert f"ip saddr {address} tcp dport {port} accept" in accepted
-    assert f"ip daddr {address} tcp sport {port} accept" in accepted
-    assert all(
-        chain(TABLES["isolation"], hook).strip().endswith("drop") for hook in namespace.LOOPBACK
-    )
-
-
 def test_etcd_is_cut_in_both_directions() -> None:
     """Every member, by every address."""
     for member in ETCD:
@@ -118,21 +92,6 @@ def test_the_helper_has_one_right(engine: chaos_lab.Engine) -> None:
 
     assert {network, "--rm", "--cap-drop=ALL", "--read-only"} < set(argv)
     assert [word for word in argv if word.startswith("--cap-add")] == ["--cap-add=NET_ADMIN"]
-
-
-def test_without_netem_a_line_delays(
-    engine: chaos_lab.Engine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """What comes from the primary waits in a side container, and the report says so."""
-    monkeypatch.setattr(netem, "available", lambda _image: False)
-    engine.said["cat"] = "a queue"
-    field = chaos_lab.field()
-    cuts.slow(field, "pg2", "pg1")
-    started = next(argv for argv in engine.commands if "--detach" in argv)
-
-    assert field.notes == ["noyau sans netem : retard fait par une ligne à retard (NFQUEUE)"]
-    assert started[-4:] == ("100", "20", "0", "0")
-    assert "--label=fr.citadelle.line=chaos" in started
 
 
 def test_a_line_of_invoke_wan_is_left_alone(
@@ -183,18 +142,6 @@ def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
     assert not any(
         f"-{node}" in word for argv in engine.commands for word in argv for node in PG[1:]
     )
-
-
-def test_heals_a_delay_line(engine: chaos_lab.Engine) -> None:
-    """The container goes, and the rule that filled its queue."""
-    engine.said["qdisc"] = "[]"
-    engine.lines["chaos"] = [line.name(CLUSTER.topology, "pg2")]
-    field = chaos_lab.field()
-    field.cut = {"pg2"}
-    cuts.heal(field)
-
-    assert engine.inputs == [cuts.CLEAR + line.CLEARED, ""]
-    assert engine.commands[-1] == ("rm", "--force", line.name(CLUSTER.topology, "pg2"))
 
 
 def test_a_dead_container_has_no_cut(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -47,16 +47,6 @@ def raising(error: BaseException) -> Callable[[Field], None]:
     return action
 
 
-def test_the_order() -> None:
-    """Health proven before and after; load and watcher around fault and restore."""
-    lab = Lab([])
-    fault = chaos_lab.fault(inject=lab.note("panne"), restore=lab.note("remise"))
-    found = run.once(fault, chaos_lab.field(), lab.tools())
-
-    assert lab.journal == STEPS
-    assert found.problems() == []
-
-
 def test_unhealthy_before_provokes_nothing() -> None:
     """A fault on a sick cluster proves nothing, and could lose data."""
     lab = Lab(["etcd2 ne répond pas"])

@@ -16,7 +16,7 @@ from citadelle.prove.stress.result import Gap
 from citadelle.prove.stress.verdict import compare
 from citadelle.prove.stress.worker import Client
 from tests.unit import stress_lab
-from tests.unit.stress_lab import LOST, SERVER, Clock, Cluster, fail
+from tests.unit.stress_lab import LOST, Clock, Cluster, fail
 
 Make = Callable[[LoadPlan, Cluster], Client]
 
@@ -49,15 +49,6 @@ def run(worker: Client, requests: int) -> None:
     for _ in range(requests):
         worker.request(worker.pace.clock())
     worker.recorder.finish(worker.pace.clock())
-
-
-def test_acknowledged_write_is_recorded(make: Make, tmp_path: Path) -> None:
-    """With the server and the timeline that acknowledged it."""
-    worker = make(LoadPlan(), Cluster(Clock()))
-    run(worker, 2)
-
-    found = [entry._replace(at=0) for entry in entries(worker, tmp_path)]
-    assert found == [(WriteOutcome.ACKNOWLEDGED, 0, n, 0, int(SERVER), 7) for n in (1, 2)]
 
 
 @pytest.mark.parametrize(

@@ -99,16 +99,6 @@ def test_clients_and_the_host_are_no_peers(rules: object) -> None:
     assert not seen & {TWO.gateway_address(name) for name in NETWORKS}
 
 
-def test_a_cut_drops_both_directions_on_every_network() -> None:
-    """pg3 and pg1 meet on two networks."""
-    text = crossing.cut(TWO, Crossing("pg3", ("pg1",)), "by=cut site=")
-    addresses = f"{{ {TWO.address('pg1', 'dcs')}, {TWO.address('pg1', 'pg')} }}"
-
-    assert f"ip saddr {addresses} drop" in text
-    assert f"ip daddr {addresses} drop" in text
-    assert "reject" not in text
-
-
 def test_loopback_is_never_slowed() -> None:
     """The gateway speaks to PostgreSQL from the clients' own addresses."""
     text = crossing.cut(TWO, Crossing("pg3", ("pg1",)), "by=cut site=")

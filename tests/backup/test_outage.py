@@ -37,7 +37,10 @@ def waiting(arena: Cluster) -> int:
     return int(postgres.run_sql(arena.topology, leader, WAITING))
 
 
-@pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("pause", "unpause")])
+@pytest.mark.parametrize(
+    ("fault", "repair"),
+    [("kill", "start"), pytest.param("pause", "unpause", marks=pytest.mark.variant)],
+)
 def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -> None:
     """The backup ends while that node is still away, taken from the others."""
     leader = arena.topology.container(Patroni(arena).require_leader())

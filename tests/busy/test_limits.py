@@ -39,8 +39,12 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
 @pytest.mark.parametrize(
     "fault",
     [
-        *faults_pressure.FAULTS,
-        *named("replica-sourd", "rapport-bloquant", "pod-tue-apres-chargement"),
+        *named("processeur-affame", "replica-sourd", "rapport-bloquant"),
+        *(
+            pytest.param(fault, marks=pytest.mark.variant)
+            for fault in (*faults_pressure.FAULTS, *named("pod-tue-apres-chargement"))
+            if fault.name != "processeur-affame"
+        ),
     ],
     ids=lambda fault: fault.name,
 )

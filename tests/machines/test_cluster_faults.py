@@ -41,7 +41,7 @@ PREPARED = "/opt/citadelle/relance"
 REPLACED = SEVERAL.replace("srv3", "srv4").replace("198.18.0.13", "198.18.0.14")
 
 
-@pytest.mark.parametrize("chief", ["etcd3", "etcd2"])
+@pytest.mark.parametrize("chief", [pytest.param("etcd3", marks=pytest.mark.variant), "etcd2"])
 def test_parted_machines(lab: Laboratory, cluster: Cluster, chief: str) -> None:
     """Only the link between primary and standby is cut: nothing is lost.
 

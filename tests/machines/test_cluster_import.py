@@ -11,7 +11,8 @@ from tests.current._former import DATABASE, PASSWORD, PORT, running
 from tests.machines._cluster import invoke, primary
 from tests.operator import change_env
 
-pytestmark = pytest.mark.slow
+# Of tests/current, on several machines.
+pytestmark = [pytest.mark.slow, pytest.mark.variant]
 
 
 def test_each_machine_leads_there(cluster: Cluster) -> None:

@@ -18,7 +18,8 @@ from tests.current.test_upgrade import AS_BEFORE
 from tests.machines._cluster import BACK_SECONDS, primary, problems
 from tests.machines._laboratory import Laboratory
 
-pytestmark = pytest.mark.slow
+# Of tests/current, on several machines.
+pytestmark = [pytest.mark.slow, pytest.mark.variant]
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Ten minutes over a slow, lossy line: nobody is elected or promoted, and nothing is lost."""
+"""Over a slow, lossy line: nobody is elected or promoted, and nothing is lost."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from citadelle.prove.wan import lab, steady
 from citadelle.prove.wan.link import Link
 
 SLOW = Link(latency_ms=80, jitter_ms=20, loss_percent=2)
-SECONDS = 600.0
+# `invoke prove.wan` runs longer.
+LEASES = 3
 
 
 def _leader(client):
@@ -59,7 +60,7 @@ def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
 @pytest.mark.slow
 def test_timers_hold(arena: Cluster) -> None:
     """For etcd, Patroni and replication."""
-    found = steady.run(arena, SLOW, SECONDS)
+    found = steady.run(arena, SLOW, LEASES * arena.settings.patroni_ttl)
     steady.show(found)
 
     assert found.problems() == []

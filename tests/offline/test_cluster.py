@@ -14,8 +14,8 @@ from citadelle.deploy.images import STAGES
 from tests.machine import Machine
 from tests.offline.conftest import TARGET
 
-# What needs no cluster, then each layer.
-LAYERS = ("types", "unit", "etcd", "patroni", "haproxy", "pgbouncer")
+# One layer shows that the tests run here; these have their own stages.
+LAYERS = ("types", "unit", "patroni", "haproxy", "pgbouncer")
 # What the application says through the pooler, and what it is answered.
 SQL = """
 import sys
@@ -62,7 +62,9 @@ def test_image_is_the_cluster_s(machine: Machine, running: str, stage: str) -> N
     assert f"citadelle/{stage}" in images(machine, "--filter=label=fr.citadelle.cluster=citadelle")
 
 
-@pytest.mark.parametrize("layer", LAYERS)
+@pytest.mark.parametrize(
+    "layer", ["etcd", *(pytest.param(one, marks=pytest.mark.variant) for one in LAYERS)]
+)
 def test_layer(machine: Machine, running: str, layer: str) -> None:
     """The same session of Nox as anywhere."""
     done = machine.run("./bootstrap", "nox", "-s", layer, cwd=TARGET)

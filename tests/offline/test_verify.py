@@ -12,6 +12,7 @@ VERIFY_SECONDS = 5400
 
 
 @pytest.mark.slow
+@pytest.mark.variant
 def test_verify(machine: Machine, installed: str) -> None:
     """`nox -s verify`: it brings a cluster of its own up from the bundle's images."""
     done = machine.run("./bootstrap", "nox", "-s", "verify", cwd=TARGET, seconds=VERIFY_SECONDS)

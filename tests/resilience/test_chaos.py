@@ -12,14 +12,22 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.prove.chaos import mend, outcome, report, run
-from citadelle.prove.chaos.catalogue import FAULTS, SHORT
+from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault, Field
 from citadelle.prove.chaos.outcome import Outcome
 
 pytestmark = pytest.mark.disruptive
+# One for each mechanism that no other test plays under load: tests/busy has the killed pod, the
+# overload and the lost site; test_stalls.py the blocked primary; test_roll.py the planned changes.
+MECHANISMS = named(
+    *("postgres-tue", "pod-gele", "pod-isole", "guetteur-fige", "etcd-quorum-perdu"),
+    *("pgbouncer-tue", "replica-efface", "disque-wal-plein", "lien-coupe"),
+)
 
 
 def _marks(name: str) -> Iterator[pytest.MarkDecorator]:
+    if name not in (fault.name for fault in MECHANISMS):
+        yield pytest.mark.variant
     if name not in SHORT:
         yield pytest.mark.slow
     # CI has a switchover under load: tests/busy/test_core.py.

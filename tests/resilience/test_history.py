@@ -142,7 +142,7 @@ def test_rewind_behind_a_long_checkpoint(scene):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("batch", [False, True])
+@pytest.mark.parametrize("batch", [pytest.param(False, marks=pytest.mark.variant), True])
 def test_site_lost_then_the_other_restarted(scene, batch):
     """The remote replica has missed a switchover and a row, which the repository has.
 

@@ -39,6 +39,7 @@ def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str)
 
 
 @pytest.mark.slow
+@pytest.mark.variant
 def test_switchover_takes_it_along(arena: Cluster) -> None:
     """The new primary's rack is the one to leave."""
     lifecycle.wait_settled(arena)

@@ -24,7 +24,7 @@ def alone(scene):
     scene.write("INSERT INTO kept VALUES (2)")
 
 
-@pytest.mark.parametrize("power_cut", [False, True])
+@pytest.mark.parametrize("power_cut", [pytest.param(False, marks=pytest.mark.variant), True])
 def test_data_of_every_etcd_lost(scene, power_cut):
     """The replicas lack a row, and are there first."""
     cluster = scene.cluster
@@ -163,6 +163,7 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
 
 
+@pytest.mark.variant
 def test_last_segment_that_the_standby_never_marked(scene):
     """As when the primary dies between a switch record and the padding of its segment."""
     known, wal = verdict.gaps(scene.cluster), f"{volumes.PGDATA}/pg_wal"

@@ -37,6 +37,8 @@ STEPS = (
     ("Répartiteurs : lectures", True),
     ("Chef d'etcd", False),
 )
+# Killed before the pause, and during it.
+PLAYED = ("Consoles et garde", "Bascule par Patroni")
 # A look at every console takes milliseconds; one second is what a busy machine may add.
 MARGIN_SECONDS = 1.0
 # Load before and after, so that the longest gap is that of the switchover.
@@ -248,7 +250,13 @@ def test_plan_changes_nothing(settled: Place, arena: Cluster) -> None:
     assert settled.leader in done.stdout
 
 
-@pytest.mark.parametrize(("step", "holding"), STEPS, ids=[step for step, _ in STEPS])
+@pytest.mark.parametrize(
+    ("step", "holding"),
+    [
+        pytest.param(*row, id=row[0], marks=() if row[0] in PLAYED else pytest.mark.variant)
+        for row in STEPS
+    ],
+)
 def test_killed(settled: Place, arena: Cluster, step: str, holding: bool) -> None:
     """Killed with -9 when a step begins: nobody is paused longer than the limit."""
     kill(arena, step)

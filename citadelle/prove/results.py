@@ -41,7 +41,7 @@ def tree(root: Path = ROOT) -> str:
 
 
 class Results:
-    """One file for each stage; ``scope`` says which of its tests ran, and on which cluster."""
+    """One file for each stage; ``scope`` says which of its tests ran, and on which images."""
 
     def __init__(self, reports: Path) -> None:
         self.tree = tree()

@@ -7,6 +7,7 @@ project cannot go unnoticed.
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Mapping
 from ipaddress import IPv4Network
 
@@ -27,6 +28,8 @@ PUBLISHED_PORTS = range(20000, 32000)
 INSIDE_PORT_SHIFT = 11000
 # No user's name is a word of a protocol then: "postgres" stands in every TLS ClientHello of libpq.
 USER_SUFFIX = "_apart"
+# Set by the verification for each stage, and kept in the sandboxes that the stage prepares.
+RUN_VARIABLE, RUN_FILE = "CITADELLE_STAGE_RUN", "stage-run"
 SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 
 
@@ -35,11 +38,11 @@ def home(purpose: str) -> Home:
     return Home(SITE / "build" / purpose)
 
 
-def in_use() -> dict[Home, list[str]]:
-    """Return the containers of each of this checkout's sandboxes that has some."""
-    purposes = (file.parent.name for file in SITE.glob("build/*/.env"))
-    found = {home(one): engine.names("container", cluster=_name(one)) for one in purposes}
-    return {place: names for place, names in found.items() if names}
+def made_by(run: str) -> dict[Home, list[str]]:
+    """Return the sandboxes that one run of a stage has prepared, each with its containers."""
+    marks = (file for file in SITE.glob(f"build/*/{RUN_FILE}") if file.read_text() == run)
+    purposes = (file.parent.name for file in marks)
+    return {home(one): engine.names("container", cluster=_name(one)) for one in purposes}
 
 
 def prepare(
@@ -55,6 +58,7 @@ def prepare(
     for file in (place.env_file, place.machines, place.databases):
         file.unlink(missing_ok=True)
     env.create(place, overrides(purpose) | variables)
+    (place.path / RUN_FILE).write_text(os.environ.get(RUN_VARIABLE, ""))
     env.place(place, places or {})
     cluster = Cluster.load(place)
     pki.ensure(cluster)

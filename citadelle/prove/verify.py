@@ -7,6 +7,8 @@ beside whatever runs, and removes it afterwards. Goes on past a failing stage.
 from __future__ import annotations
 
 import os
+import secrets
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -25,7 +27,7 @@ from citadelle.base.progress import console, plain
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients import engine
-from citadelle.deploy import containers
+from citadelle.deploy import containers, images
 from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
 from citadelle.prove import results, sandbox, selection, watchdog
@@ -112,14 +114,17 @@ def _running(place: Home) -> bool:
 
 
 def _scope(name: str, wanted: Selection) -> str:
-    """Return what, beside the sources, decides which tests run and on which cluster."""
-    own = name in wanted.shared and not wanted.sandbox_only
-    words = (wanted.markers[name], os.environ.get("PYTEST_ADDOPTS"), own and current_home().path)
-    return " ; ".join(str(word) for word in words if word)
+    """Return what, beside the sources, decides which tests run and on which images."""
+    words = (wanted.markers[name], os.environ.get("PYTEST_ADDOPTS"), images.current_edition())
+    return " ; ".join(filter(None, words))
 
 
 def _earlier(name: str, wanted: Selection, kept: Results) -> Stage | None:
-    return kept.passed(name, _scope(name, wanted)) if wanted.resume else None
+    """Return a pass that still holds; never for the operator's cluster, which changes by itself."""
+    found = kept.passed(name, _scope(name, wanted)) if wanted.resume else None
+    if found and name in wanted.shared and not wanted.sandbox_only and _running(current_home()):
+        return None
+    return found
 
 
 def _stage(name: str, environment: dict[str, str], wanted: Selection, kept: Results) -> Stage:
@@ -141,7 +146,8 @@ def _save_logs(environment: dict[str, str], path: Path) -> None:
     """Write the end of each log of the clusters that a stage may have used."""
     said = []
     try:
-        names = {name for found in sandbox.in_use().values() for name in found}
+        own = sandbox.made_by(environment[sandbox.RUN_VARIABLE])
+        names = {name for found in own.values() for name in found}
         if place := environment.get(HOME_VARIABLE):
             names.update(engine.names("container", cluster=Cluster.load(Home(Path(place))).name))
         for name in sorted(names):
@@ -149,14 +155,6 @@ def _save_logs(environment: dict[str, str], path: Path) -> None:
     except CitadelleError as error:
         said.append(str(error))
     files.replace(path, "\n".join(said or ["Aucun conteneur sur ce moteur."]).encode(), 0o600)
-
-
-def _remove_cluster(since: float) -> None:
-    """Remove the sandbox that a killed stage has made: the next ones need the machine."""
-    with suppress(CitadelleError):
-        for place in sandbox.in_use():
-            if place.env_file.stat().st_mtime > since and place != sandbox.home("verify"):
-                sandbox.remove(place)
 
 
 def _run(name: str, environment: dict[str, str], wanted: Selection, logs: Path) -> Stage:
@@ -169,12 +167,15 @@ def _run(name: str, environment: dict[str, str], wanted: Selection, logs: Path) 
         argv += ["--", f"--junitxml={junit}"]
         if (marker := wanted.markers[name]) is not None:
             argv += ["-m", marker]
+    environment = environment | {sandbox.RUN_VARIABLE: secrets.token_hex(8)}
     silence = 60 * wanted.silent_minutes
     code = watchdog.run(argv, environment, silence, lambda: _save_logs(environment, logs))
     seconds = time.monotonic() - start
     problem = f"code {code}" if code else ""
     if code is None:
-        _remove_cluster(time.time() - seconds)
+        with suppress(CitadelleError):  # its fixtures may have been killed before they did
+            for place in sandbox.made_by(environment[sandbox.RUN_VARIABLE]):
+                sandbox.remove(place)
         problem = f"bloquée depuis {duration(silence)}, arrêtée ; voir {logs.relative_to(ROOT)}"
     if name in WITHOUT_TESTS:
         return Stage(name, seconds, problem=problem)
@@ -255,4 +256,6 @@ def _failures(stages: list[Stage]) -> Iterator[tuple[str, str]]:
 
 
 if __name__ == "__main__":
+    # A background job ignores SIGINT, and so would the stages that it ends.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     sys.exit(main(sys.argv[1:]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import select
 import signal
@@ -40,21 +41,21 @@ def run(
                 hung()
             return code
         finally:
-            if process.poll() is None:
-                _end(process)
+            _end(process)
 
 
-def _relay(process: subprocess.Popen[bytes], seconds: float) -> int | None:
+def _relay(process: subprocess.Popen[bytes], seconds: float, end: float = math.inf) -> int | None:
     """Copy its output until it ends or falls silent; a child of its may keep the pipe open."""
     heard, pipes = time.monotonic(), [process.stdout.fileno()] if process.stdout else []
-    while time.monotonic() < heard + seconds:
+    while time.monotonic() < min(heard + seconds, end):
         code = process.poll()
         if not select.select(pipes, [], [], POLL_SECONDS if code is None else 0)[0]:
             if code is not None:
                 return code
         elif data := os.read(pipes[0], 2**16):
-            sys.stdout.buffer.write(data)
-            sys.stdout.flush()
+            with suppress(OSError):  # a closed terminal must not cut its teardown short
+                sys.stdout.buffer.write(data)
+                sys.stdout.flush()
             heard = time.monotonic()
         else:
             pipes = []
@@ -65,6 +66,6 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     with suppress(ProcessLookupError):
         try:
             os.killpg(process.pid, signal.SIGINT)
-            _relay(process, GRACE_SECONDS)
+            _relay(process, GRACE_SECONDS, time.monotonic() + GRACE_SECONDS)
         finally:
             os.killpg(process.pid, signal.SIGKILL)

@@ -42,7 +42,6 @@ def test_stress(arena):
 
 
 @pytest.mark.slow
-@pytest.mark.variant
 def test_chaos(arena):
     """A fault without a target in seconds."""
     succeed(arena, "chaos.run", "--profile", "mixte", "--fault", "primaire-saccade", "--yes")

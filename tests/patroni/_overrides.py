@@ -117,6 +117,15 @@ def case_keys_are_filtered():
     assert _dcs(keys, shared=None).get_cluster().config.data == keys["config"]
 
 
+def case_unchanged_history_is_not_written():
+    """Nothing reaches etcd here."""
+    dcs = _dcs({"history": [[1, 2, "x"]]})
+    dcs.get_cluster()
+    with patch.object(dcs._client, "put") as put:
+        assert all(map(dcs.set_history_value, ('[[1, 2, "x"]]', "[]")))
+    assert [call.args[1] for call in put.call_args_list] == ["[]"]
+
+
 def case_quarantined_node_stops():
     """Before it could start PostgreSQL."""
     with raises(SystemExit, "quarantaine"):

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.disruptive
 # overload and the lost site; test_stalls.py the blocked primary; test_roll.py the planned changes.
 MECHANISMS = named(
     *("postgres-tue", "pod-gele", "pod-isole", "guetteur-fige", "etcd-quorum-perdu"),
+    *("patroni-tue-postgres-vivant", "etcd-membre-efface", "passerelle-tuee"),
     *("pgbouncer-tue", "replica-efface", "disque-wal-plein", "lien-coupe"),
 )
 

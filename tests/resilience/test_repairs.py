@@ -163,7 +163,6 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
 
 
-@pytest.mark.variant
 def test_last_segment_that_the_standby_never_marked(scene):
     """As when the primary dies between a switch record and the padding of its segment."""
     known, wal = verdict.gaps(scene.cluster), f"{volumes.PGDATA}/pg_wal"

@@ -150,7 +150,6 @@ class TestHealthy:
 
 
 @pytest.mark.slow
-@pytest.mark.variant
 def test_wrong_sentence(arena: Cluster, watched: Judge) -> None:
     """`--confirm` with anything else than the whole sentence is not enough."""
     lose(arena)
@@ -201,7 +200,6 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: Judge) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.variant
 def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> None:
     """It is the primary's site again: the takeover stops there, and is given up."""
     lose(arena)

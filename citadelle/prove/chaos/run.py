@@ -31,6 +31,8 @@ from citadelle.prove.mixed.workload import Workload, beside
 
 # The cluster is at rest before a fault: whatever the last one left is over.
 READY_SECONDS = 120.0
+# Under load, a replica may replay for ever and never catch up.
+PROGRESS_SECONDS = 3600.0
 # The loads and the watcher are at work: what is seen later is the fault's doing.
 BASELINE_SECONDS = 30.0
 # Each load's first acknowledged write: a pool connects within one.
@@ -233,8 +235,13 @@ def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float 
 
 def await_health(tools: Instruments, seconds: float, advice: str) -> None:
     """Wait for full health; give up after ``seconds`` without any progress."""
+    end = time.monotonic() + PROGRESS_SECONDS
     wait_progressing(
-        lambda: "; ".join(tools.problems()) or None, tools.progress, "Cluster sain", seconds, advice
+        lambda: "; ".join(tools.problems()) or None,
+        lambda: tools.progress() if time.monotonic() < end else set(),
+        "Cluster sain",
+        seconds,
+        advice,
     )
 
 

@@ -294,12 +294,22 @@ def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
     assert play(monkeypatch, Nox(), "etcd", "--resume") == 0
 
 
+@pytest.mark.usefixtures("apart")
+def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
+    """The earlier pass was on a sandbox."""
+    play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
+    monkeypatch.setattr(verify, "_running", lambda _: True)
+    monkeypatch.setattr(verify, "_cluster", lambda _: nullcontext({}))
+
+    assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
+
+
 def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports):
     """It is of neither tree."""
-    monkeypatch.setattr(results, "tree", iter(["tree", "tree", "edited", "tree"]).__next__)
+    monkeypatch.setattr(results, "tree", iter(["tree", "tree", "edited"]).__next__)
     play(monkeypatch, Nox(), "lint")
 
-    assert results.Results(reports).passed("lint", "") is None
+    assert json.loads((reports / "verify/tree/lint.json").read_text())["problem"] == "inachevée"
 
 
 def test_tree_follows_sources_alone(tmp_path):
@@ -334,7 +344,6 @@ def test_output_and_code_pass_through(capfd):
 
 def test_hung_stage_fails_and_the_next_one_runs(monkeypatch, reports):
     """The report says where the logs are."""
-    monkeypatch.setattr(sandbox, "in_use", dict)
     assert play(monkeypatch, Nox({"lint": None}), "lint", "types", "--timeout=2") == 1
     (_, problem), following = rows(reports)
     assert problem.endswith("arrêtée ; voir reports/verify/tree/lint.log")

@@ -213,7 +213,8 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
 
     Again when a later bundle has replaced one: its name stays as long as docker/ does.
     """
-    verified, present = bundled.verified(), images.known()
+    verified = bundled.verified()
+    present = images.known() if verified else set()
     brought = {
         stage: images.shipped(stage, own=images.suffix(cluster.settings)) for stage in images.STAGES
     }

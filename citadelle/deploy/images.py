@@ -119,10 +119,14 @@ def missing(
     topology: Topology, edition: str | None = None, present: set[str] | None = None
 ) -> list[str]:
     """Return the stages that have no image yet, among those `known`."""
-    present, s = present or known(), topology.settings
+    present, s = present or known(_own(topology)), topology.settings
     common = _tag(s.base_image, edition)  # it reads every source
     tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
     return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
+
+
+def _own(topology: Topology) -> str:
+    return f"{topology.settings.cluster_name}/*"
 
 
 def known(pattern: str = "") -> set[str]:
@@ -163,7 +167,7 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
 
     An earlier one than in force only where a bundle brought it and there is nothing else.
     """
-    present = present or known()
+    present = present or known(_own(topology))
     own = editions(present, name(topology, "pod", ""))
     own = {one for one in own if not missing(topology, one, present)}
     brought = editions(bundled.verified(), shipped("pod", ""))

@@ -15,6 +15,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients.patroni import Patroni
 from tests.applications._applications import ALL, Application
 from tests.applications._operator import succeed
+from tests.probes import audit
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 every_application = pytest.mark.parametrize("name", [one.name for one in ALL])
@@ -114,7 +115,7 @@ def _served(writes: Writes) -> str | None:
 
 
 def test_audit_is_clean_afterwards(arena, switched):
-    """With what the applications have created; the command fails on any finding."""
-    succeed(arena, "audit")
+    """With what the applications have created."""
+    audit.assert_clean(arena)
 
     assert switched.keys() == {one.name for one in ALL}

@@ -22,6 +22,7 @@ from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.chaos.fault import Field
 from tests.busy._operations import COMMAND_SECONDS, shown, starts, succeed
 from tests.operator import change_env, invoke, started
+from tests.probes import audit
 from tests.resilience._clients import served_during
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -72,7 +73,7 @@ def test_one_parameter_lowered_and_another_raised(cluster):
     assert shown(cluster, "max_connections") == {wanted}
     assert shown(cluster, "max_locks_per_transaction") == {"128"}
     assert shown(cluster, "wal_keep_size") == {"300MB"}
-    succeed(cluster, "audit")
+    audit.assert_clean(cluster)
 
 
 def test_killed_at_each_action(cluster):

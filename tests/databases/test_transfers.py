@@ -23,6 +23,7 @@ from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from tests.operator import invoke, started
+from tests.probes import audit
 
 pytestmark = pytest.mark.disruptive
 
@@ -195,7 +196,7 @@ def test_a_clone_and_its_source_share_no_account(arena, dumps):
     assert (
         sql(arena, "SELECT count(*) FROM pg_auth_members WHERE member = 'recette'::regrole") == "0"
     )
-    done(arena, "audit")
+    audit.assert_clean(arena)
     done(arena, "db.drop", "ailleurs", "--yes")
     assert "ailleurs" not in state(arena)[1]
     assert_usable(clone)

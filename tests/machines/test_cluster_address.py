@@ -29,6 +29,7 @@ from citadelle.prove.audit.vip import CONTROLS
 from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
 from tests.machines._laboratory import NETWORK, OPERATOR, Host, Laboratory
 from tests.operator import change_env
+from tests.probes import audit
 
 ADDRESS = str(NETWORK[100])
 # Between two writes, at most; then so long before the test gives up.
@@ -170,7 +171,7 @@ def test_only_the_databases_answer(served: Cluster) -> None:
 
 def test_audit(served: Cluster) -> None:
     """Clean; and red once somebody has added a rule to a machine's table."""
-    invoke(served, "audit")
+    audit.assert_clean(served)
 
     keepalived, table = served.topology.container("haproxy1-vip"), vip.table(served.topology)
     # Root there may change the table, and not read another account's file.

@@ -27,7 +27,8 @@ RUN sed -i '/^Package: {package}$/,/^$/ s/^Version: .*/Version: {version}/' /var
 USER {user}
 """
 
-pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+# It builds every image again. tests/offline plays `update`, tests/compat new images under load.
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.variant]
 
 
 def hold_back(image: str, package: str) -> None:

@@ -15,6 +15,7 @@ from citadelle.prove.audit.controls import CONTROLS
 from citadelle.prove.audit.reads import fresh
 from tests.authority import Site
 from tests.operator import invoke
+from tests.probes import audit
 
 # Node by node, on a busy machine.
 UP_SECONDS = 900
@@ -98,4 +99,4 @@ def test_leaves_come_and_go_node_by_node(arena, tmp_path):
         run(arena, "certs")
         run(arena, "certs.renew")
         assert_serves(arena, site)
-        run(arena, "audit")
+        audit.assert_clean(arena)

@@ -86,7 +86,7 @@ def test_edition_to_go_by(
     in_force(edition, current)
     noted = {name: "sha256:1" for name in present if name.startswith("citadelle-airgap/")}
     bundled.CARRIED.write_text(json.dumps(noted))
-    monkeypatch.setattr(images, "known", lambda: present)
+    monkeypatch.setattr(images, "known", lambda *_: present)
 
     assert images.latest_edition(TOPOLOGY) == expected
     whole = [one for one in (own(expected), brought(expected)) if one <= present]
@@ -100,7 +100,7 @@ def test_new_images_are_in_force_at_the_end(
     built: list[str] = []
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
-    monkeypatch.setattr(images, "known", set)
+    monkeypatch.setattr(images, "known", lambda *_: set())
     monkeypatch.setattr(engine, "docker", lambda *argv, **_: built.append(" ".join(argv)))
     image_build.renew(ready, Steps())
     new = edition.read_text()
@@ -125,7 +125,7 @@ def test_failed_build_changes_nothing(
 
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
-    monkeypatch.setattr(images, "known", set)
+    monkeypatch.setattr(images, "known", lambda *_: set())
     monkeypatch.setattr(engine, "docker", docker)
     with pytest.raises(CitadelleError, match="miroir"):
         image_build.renew(ready, Steps())
@@ -161,6 +161,6 @@ def test_interrupted_build_goes_on(
 ) -> None:
     """Minutes were spent on what is there."""
     begun = f"{datetime.now(UTC) - age:%Y%m%d-%H%M}"
-    monkeypatch.setattr(images, "known", lambda: own(begun, stages))
+    monkeypatch.setattr(images, "known", lambda *_: own(begun, stages))
 
     assert (image_build._new_edition(TOPOLOGY) == begun) is resumed

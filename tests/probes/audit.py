@@ -1,0 +1,22 @@
+"""The audit of a cluster that a test has changed."""
+
+from unittest import mock
+
+from citadelle.model.cluster import Cluster
+from citadelle.prove.audit import run
+
+# They read every image and git's history, which such a test leaves alone; tests/security has them.
+UNCHANGED = ("SE-01", "SE-06")
+
+
+def assert_clean(cluster):
+    """Put every other control to it, as its files describe it now."""
+    areas = [
+        (name, [one for one in controls if one.identifier not in UNCHANGED])
+        for name, controls in run.AREAS
+    ]
+    with mock.patch.object(run, "AREAS", areas):
+        found = run.run(Cluster.load(cluster.home))
+    run.show(found)
+
+    assert not found.failed

@@ -15,7 +15,7 @@ HEAD = """\
 
 Chaque commande se lance par `./bootstrap invoke COMMANDE` ou, [installée](installation.md), par
 `citadelle COMMANDE`. Plusieurs s'enchaînent (`certs up`), et `--help COMMANDE` explique chaque
-option.
+option. Après `=` vient sa valeur par défaut, ou `…` si elle n'en a pas de fixe.
 
 Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un défaut est trouvé,
 2 si la demande est refusée ou si la machine n'est pas prête, et 130 après Ctrl-C.
@@ -25,12 +25,18 @@ Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un
 """
 
 
+def option(argument):
+    """Return an option with its default value, or « … » when it takes one and has none."""
+    value = "" if argument.kind is bool else f"={argument.default or '…'}".removesuffix(".0")
+    return f"`--{argument.names[0]}{value}`"
+
+
 def row(name: str) -> str:
     """Return the line of a task, under the short name that operators type if it has one."""
     task = namespace[name]
     usual = min([name, *namespace.task_names[name]], key=len)
     summary = (inspect.getdoc(task) or "").partition("\n")[0].replace("|", r"\|")
-    options = " ".join(f"`--{argument.names[0]}`" for argument in task.get_arguments())
+    options = " ".join(map(option, task.get_arguments()))
     return f"| `{usual}` | {summary} | {options} |\n".replace("|  |", "| |")
 
 

@@ -105,12 +105,11 @@ def test_quoted_commands_exist(page: Path) -> None:
     assert set(quoted.split()) - sessions == set()
 
 
-@pytest.mark.parametrize("name", ["README.md", "README.fr.md"])
-def test_readme_lists_every_page(name: str) -> None:
-    """Its table is the manual's only index."""
-    pages = {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")}
+def test_index_lists_every_page() -> None:
+    """The READMEs link to it."""
+    pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
-    assert pages - set(LINK.findall(text(ROOT / name))) == set()
+    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md"}
 
 
 def test_pages_named_by_the_product_exist() -> None:

@@ -147,12 +147,12 @@ class Twins:
 
     def query(self, text):
         """Run SQL by the simple protocol."""
-        self.both(lambda client, sql: client.query(sql(text)))
+        return self.both(lambda client, sql: client.query(sql(text)))
 
     def extended(self, text):
         """Run it as the unnamed statement."""
         rest = (bind(""), DESCRIBE_PORTAL, EXECUTE, SYNC)
-        self.both(lambda client, sql: client.ask(parse("", sql(text)), *rest))
+        return self.both(lambda client, sql: client.ask(parse("", sql(text)), *rest))
 
     def prepare(self, name, text):
         """Prepare one more statement, perhaps with the text of another."""
@@ -206,8 +206,9 @@ class Play:
         elif kind == "cancel":
             twins.both(lambda client, _: client.cancelled())
         else:
-            (twins.extended if kind == "extended" else twins.query)(text := draw.choice(STATEMENTS))
-            if text.startswith("CREATE TEMP") and twins.status != "E":
+            text = draw.choice(STATEMENTS)
+            got = (twins.extended if kind == "extended" else twins.query)(text)
+            if text.startswith("CREATE TEMP TABLE t ") and not got.error:
                 # PostgreSQL does so for its first temporary table only (announce/temporary.c).
                 twins.direct.query("DISCARD PLANS")
         if twins.status == "I":

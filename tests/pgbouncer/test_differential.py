@@ -10,7 +10,11 @@ from tests.pgbouncer._differential import Play, Side
 from tests.probes.wire_client import Client
 
 DIRECT = {"pooled": "rw", "pooled_ro": "ro", "pooled_session": "rw"}
-SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 13))]
+SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 8))]
+SEEDS += [
+    pytest.param(seed, marks=[pytest.mark.slow, pytest.mark.variant])
+    for seed in (*range(3, 8), *range(9, 13))
+]
 STEPS = 1000
 
 pytestmark = pytest.mark.usefixtures("needs_forgotten")

@@ -12,7 +12,7 @@ from citadelle.base.progress import wait_until
 from citadelle.deploy.bundled import CARRIED
 from citadelle.deploy.images import STAGES
 from tests.machine import Machine
-from tests.offline.conftest import TARGET
+from tests.offline.conftest import BUNDLE, TARGET
 
 # One layer shows that the tests run here; these have their own stages.
 LAYERS = ("types", "unit", "patroni", "haproxy", "pgbouncer")
@@ -48,6 +48,17 @@ def identities(machine: Machine) -> set[str]:
     return set(
         machine.run("docker", "image", "ls", "--no-trunc", "--format", form).stdout.split("\n")
     )
+
+
+# First: a later bundle removes these images.
+def test_images_are_those_signed(machine: Machine, installed: str) -> None:
+    """Each by its identifier."""
+    listed = json.loads(machine.run("cat", f"{BUNDLE}/images/images.json").stdout)
+    shown = machine.run("docker", "image", "ls", "--no-trunc", "--format", "{{json .}}").stdout
+    rows = map(json.loads, shown.splitlines())
+    known = {f"{row['Repository']}:{row['Tag']}": row["ID"] for row in rows}
+
+    assert {image["name"]: image["id"] for image in listed.values()}.items() <= known.items()
 
 
 def test_up(running: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 
 import pytest
@@ -42,16 +41,6 @@ def test_altered(machine: Machine, bundle: Bundle, name: str) -> None:
     assert f"{name} : contenu modifié" in done.stdout
     assert machine.run("ls", "/opt/autre").returncode != 0
     assert image_ids(machine) == before
-
-
-def test_images_are_those_signed(machine: Machine, installed: str) -> None:
-    """Each by its identifier."""
-    listed = json.loads(machine.run("cat", f"{BUNDLE}/images/images.json").stdout)
-    shown = machine.run("docker", "image", "ls", "--no-trunc", "--format", "{{json .}}").stdout
-    rows = map(json.loads, shown.splitlines())
-    known = {f"{row['Repository']}:{row['Tag']}": row["ID"] for row in rows}
-
-    assert {image["name"]: image["id"] for image in listed.values()}.items() <= known.items()
 
 
 def test_debian_without_an_engine(machine: Machine, installed: str, install: list[str]) -> None:

@@ -202,6 +202,12 @@ RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
            [ ${PG_MAJOR} = 17 ] || apt-get install -y -t forky postgresql-${PG_MAJOR}-$name || exit; \
          done \
       && rm -rf /var/lib/apt/lists/*; }
+# The libc locales that databases from other servers have (citadelle/model/locales.py). After all
+# that may bring another libc.
+RUN for locale in $(printf '%s.UTF-8 ' fr_FR fr_BE fr_CA fr_CH fr_LU en_US en_GB) \
+      fr_FR.ISO-8859-1 fr_FR.ISO-8859-15 fr_FR.CP1252 en_US.ISO-8859-1 en_US.ISO-8859-15 en_US.CP1252; do \
+      localedef --inputfile=${locale%.*} --charmap=${locale#*.} $locale || exit; \
+    done
 # The backups' account reads PostgreSQL's data by its group, and cannot write them.
 ARG UID_BACKUP
 RUN useradd -r -u ${UID_BACKUP} -g postgres -d /var/lib/pgbackrest pgbackrest \

@@ -33,7 +33,8 @@ def lint(session: nox.Session) -> None:
     _python(session, "ruff", "check", ".")
     _python(session, "ruff", "format", "--check", ".")
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
-    programs = (path for path in Path("docker").rglob("*") if path.is_file() and not path.suffix)
+    found = (*Path("docker").rglob("*"), *Path("scripts/server").iterdir())
+    programs = (path for path in found if path.is_file() and not path.suffix)
     scripts = ["bootstrap", ".ci/run", *map(str, sorted(Path("scripts").glob("*.sh")))]
     scripts += sorted(str(path) for path in programs if path.read_bytes().startswith(b"#!/bin/"))
     session.run("shellcheck", *scripts, external=True)
@@ -179,7 +180,7 @@ def engine(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["cluster"])
 def machines(session: nox.Session) -> None:
-    """Plusieurs machines, faites sur place, conduites par SSH : moteurs, images, contrôles."""
+    """Serveurs durcis, démarrés sur place : installation, pannes, maintenance, redémarrages."""
     _layer(session, "machines", "-m", "not slow")
 
 

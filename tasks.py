@@ -15,6 +15,7 @@ from citadelle.commands import (
     dr,
     logs,
     machines,
+    maintenance,
     people,
     proofs,
     repairs,
@@ -48,7 +49,10 @@ GROUPS = {
         *(certificates.certs_renew, certificates.certs_timer),
         *(authority.certs_request, authority.certs_import, authority.certs_revert),
     ),
-    "machines": (machines.machines_check, machines.machines_prepare),
+    "machines": (
+        *(machines.machines_check, machines.machines_prepare, maintenance.machines_drain),
+        *(maintenance.machines_resume, maintenance.machines_reboot),
+    ),
     "disks": (disks.disks_list, disks.disks_forget, disks.disks_accept),
     "node": (cluster.node_remove, repairs.node_rebuild),
     "etcd": (repairs.etcd_repair,),
@@ -69,6 +73,7 @@ GROUPS = {
         restore.restore_back,
         restore.restore_cancel,
         restore.restore_drop,
+        restore.restore_tunnel,
         restore.restore_forget,
     ),
     "db": (

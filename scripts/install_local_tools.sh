@@ -3,8 +3,8 @@
 #
 #   sans option   outils de diagnostic : psql, etcdctl, patronictl, openssl, curl, jq, tcpdump, socat
 #   --engine      Docker Engine, Compose v2 et, sur la famille Debian, mmdebstrap ; démarre le démon
-#   --server      Docker Engine seul : pour un serveur que l'exploitant conduit par SSH ; et de quoi y
-#                 relancer, après un redémarrage, les conteneurs que Docker n'a pas su relancer
+#   --server      Docker Engine seul : pour un serveur que l'exploitant conduit par SSH ; et les unités
+#                 systemd de scripts/server, qui y arrêtent et relancent les nœuds
 #
 # Familles : Debian et Ubuntu (apt) ; RHEL, Rocky, Alma 8 à 10 et Fedora (dnf).
 # Une seconde exécution n'a rien à faire. Aucun dépôt n'est ajouté : seuls ceux que la machine
@@ -28,6 +28,7 @@ readonly REVIVE=/opt/citadelle/relance
 # Y seul qui conduit Docker retient « un exploitant à la fois » (citadelle/clients/operator_lock.py).
 readonly OPERATORS=/opt/citadelle/conduite
 readonly REVIVE_UNIT=/etc/systemd/system/citadelle-relance.service
+readonly SERVER_FILES="$ROOT/scripts/server" UNITS=(citadelle-reseau citadelle-noeuds)
 readonly ENGINE_LOG=/var/log/citadelle-dockerd.log
 readonly ENGINE_DEADLINE=120  # secondes ; après une coupure, le démon relève d'abord chaque conteneur
 readonly ANSWER_TIMEOUT=20    # secondes pour une réponse d'un démon, même chargé
@@ -63,7 +64,7 @@ tcpdump, socat). Annonce ce qui sera fait avant de le faire ; ne refait rien.
 
   --engine     Docker Engine, Compose v2 et mmdebstrap au lieu des outils ; démarre le démon
   --server     Docker Engine seul, pour un serveur du cluster ; démarre le démon, et installe ce qui
-               y relance le cluster après un redémarrage de la machine
+               y arrête et relance les nœuds lors d'un redémarrage de la machine
   --list       les outils, leur usage et le paquet de chaque famille
   --check      ce qui est présent et en quelle version ; code 1 s'il manque quelque chose
   --dry-run    ce qui serait fait, sans le faire
@@ -193,7 +194,10 @@ print_check() {
 PACKAGES=() STEPS=() NOTES=()
 readonly STEP_COMPOSE='Compose v2, pris du paquet docker-compose de Debian 13 (trixie)'
 readonly STEP_START='démarrage du démon Docker'
-readonly STEP_REVIVE="$REVIVE, lancé à chaque démarrage de Docker : relance ce qu'il n'a pas su relancer"
+readonly STEP_REVIVE="$REVIVE : relance ce que Docker n'a pas su relancer"
+readonly STEP_ENABLE='Docker lancé à chaque démarrage de la machine'
+readonly STEP_UNITS="unités citadelle-noeuds (arrêt ordonné et relance des nœuds) et citadelle-reseau
+    (remet net.ipv4.ip_forward à 1 et les règles de Docker, si on les défait)"
 readonly STEP_PATRONICTL="patronictl dans $PATRONICTL_HOME (verrou docker/patroni/requirements.lock)"
 
 plan_patronictl() {
@@ -267,6 +271,33 @@ plan_engine_dnf() {
     PACKAGES+=("${wanted[@]}")
 }
 
+# Celui que prend citadelle/clients/tunnel.py, pour se passer des redirections de sshd.
+relay_python() {
+    local candidate
+    for candidate in python3.13 python3.12 python3.11 python3.9 python3; do
+        "$candidate" -c 'import queue, sys; sys.exit(sys.version_info < (3, 9))' 2>/dev/null && return
+    done
+    return 1
+}
+
+plan_server() {
+    relay_python || case $FAMILY-${RELEASE%%.*} in
+        dnf-8) PACKAGES+=(python3.12) ;;
+        apt-20) PACKAGES+=(python3.9) ;;
+        *) PACKAGES+=(python3) ;;
+    esac
+    # Le compte peut ne pas être encore du groupe docker.
+    systemctl is-active --quiet docker 2>/dev/null || engine_alive || STEPS+=("$STEP_START")
+    revive_ready || STEPS+=("$STEP_REVIVE")
+    [[ -d /run/systemd/system ]] || return 0
+    systemctl is-enabled --quiet docker 2>/dev/null || STEPS+=("$STEP_ENABLE")
+    if [[ -d $SERVER_FILES ]]; then
+        units_ready || STEPS+=("$STEP_UNITS")
+    else
+        NOTES+=("Pas d'arrêt ordonné des nœuds : copiez tout le dossier scripts, puis relancez.")
+    fi
+}
+
 make_plan() {
     if [[ $FAMILY == unknown ]]; then
         die 2 "distribution non prise en charge. À installer vous-même :" \
@@ -274,8 +305,7 @@ make_plan() {
     fi
     if [[ $SET == diagnostics ]]; then plan_diagnostics; return; fi
     "plan_engine_$FAMILY"
-    engine_alive || STEPS+=("$STEP_START")
-    [[ $SERVER == 0 ]] || revive_ready || STEPS+=("$STEP_REVIVE")
+    if [[ $SERVER == 1 ]]; then plan_server; else engine_alive || STEPS+=("$STEP_START"); fi
 }
 
 print_plan() {
@@ -495,7 +525,7 @@ UNIT
 
 revive_ready() {
     [[ -d $OPERATORS ]] && cmp -s "$REVIVE" <(revive_script) &&
-        { [[ ! -d /run/systemd/system ]] || cmp -s "$REVIVE_UNIT" <(revive_unit); }
+        { [[ ! -d /run/systemd/system || -d $SERVER_FILES ]] || cmp -s "$REVIVE_UNIT" <(revive_unit); }
 }
 
 install_revive() {
@@ -503,13 +533,35 @@ install_revive() {
     install -d -m 0770 -g docker "$OPERATORS"
     revive_script >"$REVIVE"
     chmod 755 "$REVIVE"
-    if [[ -d /run/systemd/system ]]; then
+    if [[ ! -d /run/systemd/system ]]; then
+        say "Pas de systemd ici : lancez $REVIVE après chaque démarrage de Docker."
+    elif [[ ! -d $SERVER_FILES ]]; then
         revive_unit >"$REVIVE_UNIT"
         systemctl daemon-reload
         systemctl enable --quiet citadelle-relance
-    else
-        say "Pas de systemd ici : lancez $REVIVE après chaque démarrage de Docker."
     fi
+}
+
+units_ready() {
+    local unit
+    for unit in "${UNITS[@]}"; do
+        cmp -s "$SERVER_FILES/$unit" "${REVIVE%/*}/$unit" &&
+            cmp -s "$SERVER_FILES/$unit.service" "/etc/systemd/system/$unit.service" &&
+            systemctl is-enabled --quiet "$unit" && systemctl is-active --quiet "$unit" || return
+    done
+}
+
+install_units() {
+    local unit
+    for unit in "${UNITS[@]}"; do
+        install -m 0755 "$SERVER_FILES/$unit" "${REVIVE%/*}"
+        install -m 0644 "$SERVER_FILES/$unit.service" /etc/systemd/system
+    done
+    [[ ! -e $REVIVE_UNIT ]] || { systemctl disable --quiet citadelle-relance; rm "$REVIVE_UNIT"; }
+    systemctl daemon-reload
+    # Pas citadelle-noeuds : la redémarrer arrêterait les nœuds.
+    systemctl try-restart citadelle-reseau
+    systemctl enable --now --quiet "${UNITS[@]}"
 }
 
 # --- Point d'entrée ------------------------------------------------------------------------------
@@ -527,6 +579,8 @@ apply_plan() {
             "$STEP_PATRONICTL") install_patronictl ;;
             "$STEP_START") start_engine ;;
             "$STEP_REVIVE") install_revive ;;
+            "$STEP_ENABLE") systemctl enable --quiet docker ;;
+            "$STEP_UNITS") install_units ;;
         esac
     done
     say "Terminé."

@@ -23,6 +23,7 @@ from citadelle.airgap.wanted import Wanted
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
+from citadelle.clients import proxies
 from citadelle.clients.confined import WRITE_ANY, Confined
 
 SOURCES = ROOT / "docker" / "dnf"
@@ -30,7 +31,6 @@ SOURCES = ROOT / "docker" / "dnf"
 CACHE = SITE / "build" / "airgap" / "dnf"
 # Half a gigabyte over a slow line; dnf itself gives up on a mirror that is silent.
 _SECONDS = 6 * 3600
-_PROXIES = ("http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY")
 
 
 def run(
@@ -110,7 +110,7 @@ def _local(depots: Depots) -> Iterator[Path]:
 
 def _outward() -> Iterator[str]:
     """Return docker's options that give a container this machine's proxy and authorities."""
-    yield from (f"--env={name}" for name in _PROXIES if name in os.environ)
+    yield from proxies.for_download()
     authorities = ssl.get_default_verify_paths().cafile  # SSL_CERT_FILE, or the system's
     if authorities:
         yield f"{_mount(Path(authorities), '/etc/ssl/certs/ca-certificates.crt')},readonly"

@@ -25,6 +25,10 @@ class Kind(StrEnum):
     SWITCHOVER = "switchover"
     # In place: a parameter that the standbys must match can only go down on the primary first.
     RESTART_PRIMARY = "restart_primary"
+    # For a machine's maintenance: a remote standby may be synchronous; a node stops; starts again.
+    SYNCHRONOUS = "synchronous"
+    STOP = "stop"
+    RESUME = "resume"
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,8 @@ from citadelle.apply import (
     etcd_leader,
     join,
     lifecycle,
+    maintenance_plan,
+    node_maintenance,
     node_restart,
     plan,
     planning,
@@ -55,10 +57,9 @@ Approve = Callable[[Plan], None]
 
 def rolling_only(found: Plan) -> None:
     """Refuse a plan that is not for a healthy cluster, node by node."""
-    for action in found.of(Kind.REPLACE_ALL):
-        raise CitadelleError(
-            f"Pas nœud par nœud : {action.reason}. « invoke up » l'applique, avec une coupure."
-        )
+    if found.observed.health.drained:
+        raise CitadelleError(f"{found.observed.health.maintenance}.")
+    _refuse_outage(found)
     for action in found.of(Kind.START, Kind.ADD):
         if not action.containers:
             raise CitadelleError(
@@ -69,12 +70,45 @@ def rolling_only(found: Plan) -> None:
         console.print(f"[yellow]⚠[/] {plain(found.emptied)}.")
 
 
+def _refuse_outage(found: Plan) -> None:
+    for action in found.of(Kind.REPLACE_ALL):
+        raise CitadelleError(
+            f"Pas nœud par nœud : {action.reason}. « invoke up » l'applique, avec une coupure."
+        )
+
+
 def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -> Plan:
     """Return the plan; CitadelleError, and nothing touched, when it must not be carried out."""
     pki.require(cluster)
     if scope.node:
         lifecycle.require_known(cluster.topology, scope.node)
     found = _plan(cluster, scope)
+    if _in_maintenance(cluster, found):
+        return _around_maintenance(found)
+    return _checked(cluster, found, scope, strays=strays)
+
+
+def _in_maintenance(cluster: Cluster, found: Plan) -> bool:
+    """Tell whether some nodes must stay stopped; the loss of a site comes first."""
+    return bool(found.observed.health.drained) and journal.load(cluster.home) is None
+
+
+def _around_maintenance(found: Plan) -> Plan:
+    """Return the starts of the other machines; CitadelleError for a change, which needs all."""
+    health, topology = found.observed.health, found.desired.topology
+    if found.changes:
+        raise CitadelleError(
+            f"{health.maintenance}. Tout autre changement attend ; rien n'a été touché."
+        )
+    others = dict.fromkeys(
+        topology.machine(n).name for n in topology.nodes if n not in health.drained
+    )
+    return replace(
+        found, actions=[a for name in others for a in maintenance_plan.resume(health, name)]
+    )
+
+
+def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Plan:
     if not strays:
         preflight.refuse_strays(cluster)
     if not found.online:
@@ -138,8 +172,24 @@ def run(
         CitadelleError: before anything is touched when the plan is refused; later, naming what
             failed. Run again, it goes on from what it finds.
     """
-    cluster = roll.cluster
     found = _begin(roll, scope, strays=strays)
+    if not _in_maintenance(roll.cluster, found):
+        return _converge(roll, found, scope, approve, strays=strays)
+    approve(found)
+    for action in found.actions:
+        act(roll, [action])
+    seen = status.observe(roll.cluster)
+    machine = roll.cluster.topology.machine(found.observed.health.drained[0]).name
+    if problems := maintenance_plan.problems_elsewhere(seen, machine):
+        raise CitadelleError(f"{seen.maintenance}. Ailleurs : {'; '.join(problems)}.")
+    roll.notes.append(f"{seen.maintenance}.")
+    return seen
+
+
+def _converge(
+    roll: Roll, found: Plan, scope: Scope, approve: Approve, *, strays: bool
+) -> Status | None:
+    cluster = roll.cluster
     changed: dict[str, None] = {}
     new_directory = directory.changes(found)
     for _ in range(ROUNDS):
@@ -226,7 +276,7 @@ def online(roll: Roll, *, certificates: bool = False) -> None:
     # A leaf that the site must sign again keeps none of the cluster's own from being renewed.
     (pki.require_own if certificates else pki.require)(cluster)
     found = _plan(cluster, PENDING)
-    rolling_only(replace(found, actions=found.of(Kind.REPLACE_ALL)))
+    _refuse_outage(found)
     health, watch = found.observed.health, cluster.topology.watch
     if not (holder := found.observed.containers.get(f"{health.leader}-net")):
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
@@ -339,7 +389,7 @@ def _perform(
         batches = planning.batches([one for one in rest if (one.target in watch) is last])
         for done, batch in enumerate(batches):
             try:
-                _act(roll, batch)
+                act(roll, batch)
             except CitadelleError as error:
                 if batch[0].kind not in RESTARTS:
                     raise
@@ -358,10 +408,11 @@ def _deliver(
             delivery.deliver(roll.cluster, image, readers, only)
 
 
-def _act(roll: Roll, batch: Sequence[Action]) -> None:
+def act(roll: Roll, batch: Sequence[Action]) -> None:
+    """Carry out one action, or those that are done together."""
     cluster, action = roll.cluster, batch[0]
-    if action.kind in RESTARTS:
-        _restart(roll, action)
+    if action.kind in (*RESTARTS, *node_maintenance.KINDS):
+        (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)
         return
     with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}") as tell:
         if action.kind is Kind.RELOAD:

@@ -309,6 +309,14 @@ def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
         compose.run(cluster, "up", *options, *map(cluster.topology.service, names))
 
 
+def stop_in_order(cluster: Cluster, names: Sequence[str]) -> None:
+    """Stop some containers: the nodes' own, then those beside them, then their networks."""
+    topology = cluster.topology
+    first, last = {*names} & {*topology.nodes}, {*names} & {*topology.holders}
+    for group in filter(None, (first, {*names} - first - last, last)):
+        engine.docker("stop", *map(topology.container, group), seconds=compose.SECONDS)
+
+
 def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     """Wait until a node serves as the primary."""
     patroni = Patroni(cluster)

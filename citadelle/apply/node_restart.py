@@ -103,6 +103,9 @@ def _renew(
 
     With ``tell``, the node's volumes move to their disks meanwhile.
     """
+    if action.kind is Kind.STOP:
+        lifecycle.stop_in_order(roll.cluster, names)
+        return
     topology = roll.cluster.topology
     containers = [topology.container(name) for name in names]
 
@@ -154,11 +157,7 @@ def _pod(roll: Roll, action: Action) -> None:
     topology, steps, node = roll.cluster.topology, roll.steps, action.target
     network, database, gateway, *beside = topology.services(node)
     transactions.await_overflowed(roll.cluster, node, roll.patience)
-    with steps.step(f"{node} : point de contrôle"):
-        volumes.ensure_unarchived(roll.cluster, node)
-        postgres.checkpoint(topology, node)
-    _wait_other_reader(roll, node)
-    _leave_reads(roll, node, topology.container(gateway))
+    retire_replica(roll, node)
     try:
         with steps.step(f"{node} : PostgreSQL") as tell:
             _renew(roll, action, (network, database, *beside), tell)
@@ -170,6 +169,16 @@ def _pod(roll: Roll, action: Action) -> None:
         with suppress(CitadelleError):
             lifecycle.start_alone(roll.cluster, topology.services(node))
         raise
+
+
+def retire_replica(roll: Roll, node: str) -> None:
+    """Have a replica ready to stop: little to write, no readers, its gateway stopped."""
+    topology = roll.cluster.topology
+    with roll.steps.step(f"{node} : point de contrôle"):
+        volumes.ensure_unarchived(roll.cluster, node)
+        postgres.checkpoint(topology, node)
+    _wait_other_reader(roll, node)
+    _leave_reads(roll, node, topology.container(f"{node}-gw"))
 
 
 def _wait_other_reader(roll: Roll, node: str) -> None:
@@ -277,7 +286,9 @@ def _pooler(roll: Roll, action: Action) -> None:
                 # Its port stays closed to new clients until a restart, and no check sees it.
                 _renew(roll, action, topology.services(node))
                 raise
-        with roll.steps.step(f"{node} : redémarrage"):
+        with roll.steps.step(
+            f"{node} : {'fermeture' if action.kind is Kind.STOP else 'redémarrage'}"
+        ):
             if left:
                 _cut(roll, node, left, [o for o in waiting if not o.database.session])
             _renew(roll, action, topology.services(node))

@@ -37,6 +37,9 @@ TITLES = {
     Kind.REPLACE: "Remplacement",
     Kind.SWITCHOVER: "Bascule",
     Kind.RESTART_PRIMARY: "Redémarrage du primaire sur place",
+    Kind.SYNCHRONOUS: "Réplica synchrone provisoire",
+    Kind.STOP: "Arrêt",
+    Kind.RESUME: "Relance",
 }
 # Done for all their targets at once.
 TOGETHER = (Kind.DELIVER, Kind.RELOAD)

@@ -9,7 +9,7 @@ import html
 import json
 import re
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 
@@ -67,6 +67,15 @@ def write(folder: Path, stem: str, page: str, content: object) -> Path:
     files.replace(path, page.encode())
     index(folder)
     return path
+
+
+def keep(page: Path, stem: str) -> Path:
+    """Copy a report under a dated name, which the next run does not replace; return the copy."""
+    kept = page.with_stem(f"{stem}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}")
+    for suffix in (".html", ".json"):
+        files.replace(kept.with_suffix(suffix), page.with_suffix(suffix).read_bytes())
+    index(page.parent)
+    return kept
 
 
 def forget(folder: Path, stem: str) -> None:

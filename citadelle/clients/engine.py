@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import ssh
+from citadelle.clients import proxies, tunnel
 from citadelle.model.located import HERE, Located, Machine
 
 # What a failed command said, at most; the rest is in the component's own log.
@@ -47,8 +47,8 @@ def command(*argv: str, on: Machine | None = None) -> list[str]:
         names = ", ".join(machine.name for machine in machines)
         raise CitadelleError(f"docker {argv[0]} : une machine à la fois, pas {names}.")
     (machine,) = machines
-    host = [f"--host=unix://{ssh.forwarded(machine)}"] if machine.ssh else []
-    return [_client(), *host, *argv]
+    host = [f"--host=unix://{tunnel.path(machine)}"] if machine.ssh else []
+    return [_client(), *host, *proxies.client_options(argv), *argv]
 
 
 def each(machines: Iterable[Machine], work: Callable[[Machine], Found]) -> dict[Machine, Found]:
@@ -217,12 +217,18 @@ def logs(container: str, since: str = "", lines: int = 0) -> str:
     """Return a container's log, both of its streams, possibly since a moment (RFC 3339)."""
     options = [f"--since={since}"] if since else []
     options += [f"--tail={lines}"] if lines else []
-    result = subprocess.run(
-        command("logs", *options, container),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        check=False,
-    )
+    try:
+        result = subprocess.run(
+            command("logs", *options, container),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=PATIENCE_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise CitadelleError(
+            f"docker logs {container} ne finit pas : voir « docker ps »."
+        ) from None
     said = result.stdout.decode(errors="replace")
     if result.returncode:
         raise CitadelleError(f"docker logs {container} a échoué : {said.strip()}")

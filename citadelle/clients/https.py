@@ -16,7 +16,7 @@ import httpx
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.clients import ssh
+from citadelle.clients import ssh, tunnel
 from citadelle.model.located import Located
 
 # One answer: etcd and Patroni answer in milliseconds, or are in trouble.
@@ -93,6 +93,6 @@ def _entered(address: IPv4Address | str, port: int) -> str | None:
     if not isinstance(address, Located) or not address.machine.ssh:
         return None
     try:
-        return str(ssh.forwarded(address.machine, f"{address}:{port}"))
+        return str(tunnel.path(address.machine, f"{address}:{port}"))
     except ssh.UnreachableError as error:
         raise httpx.ConnectError(str(error)) from None

@@ -20,7 +20,7 @@ from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import connect, ssh
+from citadelle.clients import connect, tunnel
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import console_word
@@ -87,8 +87,7 @@ def _entered(topology: Topology, pooler: str) -> dict[str, str]:
     By its published port, that machine itself comes from BIND_ADDRESS unless that is loopback.
     """
     place, port = topology.inside(pooler, "front"), topology.settings.pgbouncer_port
-    address = ssh.loopback(place.machine, place, port) if place.machine.ssh else place
-    return {"hostaddr": address, "port": str(port)}
+    return tunnel.libpq(place.machine, place, port)
 
 
 def listens(topology: Topology, pooler: str) -> bool:

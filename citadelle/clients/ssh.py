@@ -24,8 +24,6 @@ from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.model.located import Machine
 
-# Where a Docker Engine listens, unless somebody has moved it.
-ENGINE = "/var/run/docker.sock"
 # A machine beyond a bastion answers in one; with ServerAlive, one that has died is noticed in ten.
 CONNECT_SECONDS = 5
 # Above what the options below let it take.
@@ -69,7 +67,7 @@ class UnreachableError(CitadelleError):
 _silent: dict[Machine, tuple[float, UnreachableError]] = {}
 
 
-def forwarded(machine: Machine, target: str = ENGINE) -> Path:
+def forwarded(machine: Machine, target: str) -> Path:
     """Return a local socket behind which what listens there answers: a path, or address:port."""
     control = _connected(machine)
     local = control.with_name(f"{zlib.crc32(target.encode()):08x}")
@@ -123,13 +121,14 @@ def run(machine: Machine, command: str, *, stdin: bytes = b"", seconds: float = 
     return done.stdout.decode(errors="replace")
 
 
-def line(machine: Machine, command: str) -> list[str]:
+def line(machine: Machine, command: str, *, terminal: bool = False) -> list[str]:
     """Return the arguments that run a command line of POSIX's shell there."""
     if not machine.ssh:
         return ["sh", "-c", command]
     # The account's own shell may be another.
     inside = f"sh -c {shlex.quote(command)}"
-    return [_client(), f"-S{_connected(machine)}", *_options(), "--", machine.ssh, inside]
+    options = [*_options(), *(("-tt", "-oLogLevel=ERROR") if terminal else ("-T",))]
+    return [_client(), f"-S{_connected(machine)}", *options, "--", machine.ssh, inside]
 
 
 def _connected(machine: Machine) -> Path:

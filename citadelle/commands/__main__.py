@@ -9,6 +9,7 @@ import gc
 import re
 import sys
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 
 from invoke import __version__
 from invoke.exceptions import Exit, ParseError
@@ -30,6 +31,8 @@ MISTAKES = {
         "« {} » : pas de complétion pour ce shell (connus : {})"
     ),
 }
+# Invoke has no optional positional argument.
+OPTIONAL_ARGUMENTS = dict.fromkeys(("machines.resume", "machines.reboot"), "--machine")
 
 
 class ProjectLoader(FilesystemLoader):
@@ -82,6 +85,14 @@ class Operator(Program):
 
     def parse_tasks(self) -> None:
         """Read the tasks and their options."""
+        words = self.core.unparsed
+        for place, (task, word) in enumerate(pairwise(words), 1):
+            if (
+                task in OPTIONAL_ARGUMENTS
+                and not word.startswith("-")
+                and word not in self._words()
+            ):
+                words[place] = f"{OPTIONAL_ARGUMENTS[task]}={word}"
         with self._mistakes():
             super().parse_tasks()
 

@@ -73,7 +73,7 @@ def start(_c: Context) -> None:
     """Relancer ce que Docker n'a pas su relancer en redémarrant.
 
     Après un redémarrage de la machine ; rien d'autre ne change, et ce que quelqu'un a arrêté le
-    reste : code 1 alors. docs/exploitation.md donne une unité systemd.
+    reste : code 1 alors. Inutile après « invoke machines.prepare ».
     """
     from citadelle.apply import revive
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -101,12 +102,16 @@ def _drill(name: str, yes: bool, runs: int = 1) -> None:
 
     with operator():
         (fault,) = command.chosen(name, everything=False)
-        cluster = on_one_machine(current_cluster(), FAULTS)
+        cluster = current_cluster()
+        if fault is drills.LINK:
+            on_one_machine(cluster, FAULTS)
         drills.show(cluster.topology, fault, runs)
         asked = f"Exercice sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
-        if not command.play(cluster, [fault], runs, None):
+        with alone("drill") if cluster.topology.several else nullcontext():
+            survived = command.play(cluster, [fault], runs, None)
+        if not survived:
             raise Exit("L'exercice n'a pas été tenu (voir ci-dessus).", code=1)
 
 

@@ -11,7 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import current_cluster, operator
+from citadelle.commands.shared import current_cluster, hidden, operator
 
 
 @task(name="check")
@@ -32,7 +32,11 @@ def machines_check(_c: Context) -> None:
 
 @task(name="prepare", help={"yes": "Ne pas demander de confirmation."})
 def machines_prepare(_c: Context, yes: bool = False) -> None:
-    """Installer Docker là où il manque, ou le démarrer."""
+    """Installer Docker, et l'arrêt ordonné des nœuds par systemd.
+
+    Si sudo demande un mot de passe, il est lu au clavier, ou sur l'entrée standard.
+    """
+    from citadelle.clients import sudo
     from citadelle.machines import prepare
 
     with operator("relancez la même commande, qui reprend où elle en était"):
@@ -44,7 +48,7 @@ def machines_prepare(_c: Context, yes: bool = False) -> None:
             console.print(f"[bold]{machine.name}[/]\n{plain(plan)}")
         if not yes and input("Continuer ? [o/N] ").strip().lower()[:1] not in ("o", "y"):
             raise Exit("Rien n'a été changé.", code=2)
-        prepare.install([*missing], Steps())
+        prepare.install(sudo.obtain(missing, hidden), Steps())
 
 
 @task(help={"form": "csv, nftables ou firewalld ; un tableau sinon."})

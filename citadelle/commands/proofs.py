@@ -14,7 +14,7 @@ from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
 from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
-from citadelle.commands.shared import alone, current_cluster, on_one_machine, operator
+from citadelle.commands.shared import alone, confirm, current_cluster, on_one_machine, operator
 from citadelle.prove.stress import plan as stress_plan
 
 
@@ -25,6 +25,7 @@ from citadelle.prove.stress import plan as stress_plan
         "rounds": "Tours ; les médianes en sont prises.",
         "many": "2 000 clients de PgBouncer contre 100 connexions.",
         "backup": "Sauvegarde et restauration contre pgBackRest seul, avec tant de Mo de plus.",
+        "yes": "Sur plusieurs machines, ne pas demander de confirmation.",
     }
 )
 def bench(
@@ -34,6 +35,7 @@ def bench(
     rounds: int = Whole(3),
     many: bool = False,
     backup: int = Whole(0),
+    yes: bool = False,
 ) -> None:
     """Mesurer chaque chemin par rapport au TLS direct.
 
@@ -43,9 +45,12 @@ def bench(
     from citadelle.prove.bench import report, run, saved
 
     with operator(), alone("bench") if backup else contextlib.nullcontext():
-        why = "le réseau entre les vôtres compterait aussi. « invoke stress » mesure ce que vivent "
-        cluster = on_one_machine(current_cluster(), f"{why}vos clients.")
+        cluster = current_cluster()
+        if cluster.topology.several and not (yes or backup):
+            asked = f"« {cluster.name} » sera saturé plusieurs minutes. Tapez son nom : "
+            confirm(asked, cluster.name, "Rien n'a été mesuré.")
         if backup:
+            on_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
             found, stem = saved.run(cluster, backup, rounds), "bench_backup"
         elif many:
             found, stem = run.many(cluster, seconds, rounds), "bench_many"

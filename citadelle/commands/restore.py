@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import threading
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -133,23 +134,46 @@ def _table(cluster: Cluster, request: Request, database: str, table: str) -> Non
 
 
 def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
-    from psycopg.conninfo import make_conninfo
-
-    from citadelle import pki
     from citadelle.recovery import aside as aside_
 
     aside_.bring(cluster, request, Steps())
     if named:
         aside_.require(cluster, request, database)
     aside_.deliver(cluster, Steps())
-    port, owner = aside_.port(cluster), cluster.settings.databases[database]
+    port = aside_.port(cluster)
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
-        tunnel = f"ssh -N -L {port}:127.0.0.1:{port} {ssh}"
-        console.print(f"D'abord, dans un autre terminal : {tunnel}", soft_wrap=True)
+        _say(
+            f"D'abord, dans un autre terminal : ssh -N -L {port}:127.0.0.1:{port} {ssh}\n"
+            "Si sshd interdit les redirections : « invoke restore.tunnel »."
+        )
+    _tell_copy(cluster, database, {"port": str(port)})
+
+
+@task(name="tunnel", help={"base": "La base à lire."})
+def restore_tunnel(_c: Context, base: str = "") -> None:
+    """Joindre de ce poste la copie de --aside, jusqu'à Ctrl-C."""
+    from citadelle.backup import backups
+    from citadelle.clients import tunnel
+    from citadelle.recovery import aside as aside_
+
+    with operator("la copie reste"):
+        backups.require((cluster := current_cluster()).topology)
+        machine = cluster.topology.machine(cluster.topology.backup[0])
+        way = tunnel.libpq(machine, "127.0.0.1", aside_.port(cluster))
+        _tell_copy(cluster, _declared(cluster, base), way)
+        threading.Event().wait()
+
+
+def _tell_copy(cluster: Cluster, database: str, way: dict[str, str]) -> None:
+    from psycopg.conninfo import make_conninfo
+
+    from citadelle import pki
+
+    port, owner = way["port"], cluster.settings.databases[database]
     ca = str(pki.clients_file(cluster.home))
     place = make_conninfo(
         host="127.0.0.1",
-        port=port,
+        **way,
         dbname=database,
         user=owner,
         sslmode="verify-full",

@@ -62,6 +62,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             _write({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
             return
         later = [*service.unfinished(cluster.home)]
+        later += [str(state)] if (state := found.observed.health.maintenance) else []
         for line in (*lost, *later):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
         if actions:

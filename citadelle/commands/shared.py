@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
 # Why faults are not provoked on several machines.
 FAULTS = (
-    "les pannes y sont celles des conteneurs. Ici, coupez le courant ou le réseau d'une machine "
-    "pendant un « invoke stress »."
+    "ici, lancez « invoke drill.node », drill.remote ou drill.site, ou coupez le courant ou le "
+    "réseau d'une machine pendant un « invoke stress »."
 )
 
 # What the system says most often; the rest stays in its own words.

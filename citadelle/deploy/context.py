@@ -89,6 +89,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "chosen": tuning.local(topology.settings),
         "ldap": directory,
         "accesses": topology.settings.catalog.accesses(),
+        "bridge_within": topology.bridge_within,
     }
 
 
@@ -172,6 +173,7 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "machine": topology.gateway_address("front"),
         "upstream": LOAD_BALANCERS,
         "accesses": topology.settings.catalog.accesses(),
+        "bridge_within": topology.bridge_within,
         "entries": pools.entries(topology),
         "protocols": client_tls.pooler_protocols(topology.settings),
         "ciphers": client_tls.CIPHERS,

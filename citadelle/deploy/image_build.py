@@ -17,7 +17,7 @@ from citadelle.base import files, lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.base.workspace import SITE
-from citadelle.clients import engine
+from citadelle.clients import engine, proxies
 from citadelle.clients.confined import Confined, owned
 from citadelle.deploy import bundled, containers, debian, images, packages, shipping
 from citadelle.deploy.dockerfile import Dockerfile
@@ -244,6 +244,7 @@ def _build(stage: str, arguments: dict[str, str], *options: str) -> None:
     """Build one stage, from a context of its own: the sources, and the wheels if it needs them."""
     recipe = _dockerfile()
     given = [f"--build-arg={key}={value}" for key, value in arguments.items()]
+    given += proxies.for_build()
     with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
         context = Path(scratch) / stage
         images.copy_sources(context)
@@ -285,7 +286,8 @@ def _run_pip(builder: str, target: Path) -> None:
     bundle = os.environ.get("PIP_CERT") or os.environ.get("SSL_CERT_FILE")
     if bundle and Path(bundle).is_file():
         options += [f"--volume={bundle}:/ca.crt:ro", "--env=PIP_CERT=/ca.crt"]
-    passed = ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT", "HTTPS_PROXY", "https_proxy", "NO_PROXY")
+    passed = ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT")
+    options += proxies.for_download()
     options += [f"--env={variable}" for variable in passed if variable in os.environ]
     options += [f"--volume={images.LOCK}:/requirements.lock:ro", f"--volume={target}:/wheels"]
     pip = "python3 -m pip wheel --no-cache-dir --no-build-isolation --require-hashes"

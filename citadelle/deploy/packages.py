@@ -12,7 +12,7 @@ from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
+from citadelle.clients import engine, proxies
 from citadelle.clients.confined import Confined
 
 NOBODY = 65534
@@ -107,7 +107,8 @@ def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
     Raises:
         CitadelleError: a mirror does not answer: nothing can be told then.
     """
-    asking = Confined(judge, "bridge", NOBODY, options=("--tmpfs=/tmp", LOCAL))
+    options = ("--tmpfs=/tmp", LOCAL, *proxies.for_download())
+    asking = Confined(judge, "bridge", NOBODY, options=options)
     try:
         said = asking.run("sh", "-c", _ASK, stdin=_databases(held), seconds=_MIRROR_SECONDS)
     except CitadelleError as error:

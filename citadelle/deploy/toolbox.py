@@ -29,7 +29,14 @@ def _placed(cluster: Cluster) -> Cluster:
         return cluster
     if not (left := [node for node in cluster.pg if node not in silent]):
         raise CitadelleError("Aucune machine de PostgreSQL ne répond : voir « invoke status ».")
-    topology = dataclasses.replace(cluster.topology, tools_on=cluster.topology.machine(left[0]))
+    return beside(cluster, left[0])
+
+
+def beside(cluster: Cluster, node: str) -> Cluster:
+    """Return the cluster with its tools on a node's machine, and their files there."""
+    if cluster.topology.machine(node) == cluster.topology.machine(TOOLS):
+        return cluster
+    topology = dataclasses.replace(cluster.topology, tools_on=cluster.topology.machine(node))
     found = dataclasses.replace(cluster, topology=topology)
     delivery.deliver(found, compose.image(cluster, "pod"), [OPERATOR])
     return found

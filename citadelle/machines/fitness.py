@@ -12,7 +12,7 @@ from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, plain, table
 from citadelle.clients import engine
 from citadelle.clients.ssh import UnreachableError
-from citadelle.machines import preflight, reach, survey
+from citadelle.machines import hardening, preflight, reach, survey
 from citadelle.machines.reach import Closed
 from citadelle.machines.survey import Survey
 from citadelle.model.cluster import Cluster
@@ -28,6 +28,9 @@ class Fitness:
     seen: Survey | None = None
     # The ports that nodes will have, and nobody has: none once the cluster is there.
     free: set[int] = field(default_factory=set)
+    # Those that another program has: the way to it says nothing of the way to a node.
+    taken: set[int] = field(default_factory=set)
+    mtu_tried: bool = True
 
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
@@ -37,21 +40,32 @@ def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
         found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, doors))
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
         closed = _closed(found, doors)
+        answering = [machine for machine, one in found.items() if one.seen]
+        lost = engine.each(answering, lambda one: reach.oversized(one, answering))
+    for machine, (problems, tried) in lost.items():
+        found[machine].problems += problems
+        found[machine].mtu_tried = tried
     for source, door in closed:
         found[door.machine].problems.append(
             f"{source.name} n'atteint pas le port {door.port} ({door.target}) : laissez entrer "
-            f"{source.address} (« invoke flows »)"
+            f"{source.address} (« invoke flows »), et passer les ponts de Docker dans la chaîne "
+            "forward (docs/serveurs.md)"
         )
     return found
 
 
 def _closed(found: dict[Machine, Fitness], doors: Iterable[Entrance]) -> list[Closed]:
-    """Try what can be tried: from machines that answer, to those that have an engine."""
-    free = {machine: one.free for machine, one in found.items() if one.seen and one.seen.engine}
+    """Try what can be tried: from machines that answer, to those whose engine works."""
+    free = {
+        machine: one.free
+        for machine, one in found.items()
+        if (seen := one.seen) and seen.engine
+        if not [*hardening.blocking(seen.facts, seen.engine), *hardening.broken(seen.facts)]
+    }
     ways = [
         replace(door, sources=tuple(source for source in door.sources if found[source].seen))
         for door in doors
-        if door.machine in free
+        if door.machine in free and door.port not in found[door.machine].taken
     ]
     return reach.closed([way for way in ways if way.sources], free)
 
@@ -69,7 +83,7 @@ def _judged(cluster: Cluster, machine: Machine, doors: list[Entrance]) -> Fitnes
     wanted = {door.port for door in doors if door.machine == machine}
     fitness.problems += survey.room(seen, wanted)
     if machine.address in seen.facts.get("address", []):
-        fitness.free = wanted - seen.ports
+        fitness.free, fitness.taken = wanted - seen.ports, wanted & seen.ports
     return fitness
 
 
@@ -81,6 +95,8 @@ def show(found: dict[Machine, Fitness]) -> Table:
             grid.add_row(machine.name, f"[red]✘[/] {plain(problem)}")
         if not fitness.problems and fitness.seen:
             grid.add_row(machine.name, f"[green]✔[/] {_ready(fitness.seen)}")
+        if not fitness.mtu_tried:
+            grid.add_row(machine.name, "[yellow]⚠[/] MTU non essayée : ping n'y passe pas")
     return grid
 
 

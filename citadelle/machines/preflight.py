@@ -17,7 +17,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine, volumes
 from citadelle.clients.confined import owned
 from citadelle.deploy import compose, images
-from citadelle.machines import survey, vip
+from citadelle.machines import hardening, survey, vip
 from citadelle.model import credentials
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Located, Machine
@@ -40,6 +40,7 @@ def check(cluster: Cluster) -> None:
         *_moved(cluster),
         *(one for machine in machines for one in foreign_objects(cluster, machine)),
         *_frozen(cluster),
+        *(one for machine in machines for one in _unfit(cluster, machine)),
         *vip.refused(cluster),
         *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
         # `invoke machines.check` looks at the ports and the room of other machines.
@@ -100,6 +101,15 @@ def _has_run(cluster: Cluster, member: str) -> bool:
         return bool(volumes.content(cluster, member, "etcd", UID[Role.ETCD], image))
     except CitadelleError:  # no image to look with: it may have
         return True
+
+
+def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
+    """Refuse a machine on which pods would not work, unless it has some already."""
+    if not owned(cluster, "container", [machine]):
+        seen = survey.look(machine)
+        yield from (
+            f"{machine.name} : {one}." for one in hardening.blocking(seen.facts, seen.engine)
+        )
 
 
 def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
-from citadelle.clients import engine, ssh
+from citadelle.clients import engine, ssh, tunnel
+from citadelle.clients.sudo import Sudo
 from citadelle.model.located import Machine
 
-SCRIPT = ROOT / "scripts" / "install_local_tools.sh"
-# The script comes on standard input, so that only a file of its own remains to be removed.
-RUN = """
-set -eu
-script=$(mktemp)
-trap 'rm -f "$script"' EXIT
-cat > "$script"
-[ "$(id -u)" = 0 ] || root="sudo -n"
-"""
-PLAN = RUN + 'bash "$script" --server --dry-run'
-INSTALL = RUN + '${root:-} bash "$script" --server --yes </dev/null'
+SCRIPTS, SCRIPT = ROOT / "scripts", "install_local_tools.sh"
 NOTHING = "Rien à faire"
 # A slow mirror, and an engine that starts.
 INSTALL_SECONDS = 1800
@@ -26,24 +21,38 @@ INSTALL_SECONDS = 1800
 
 def plans(machines: list[Machine]) -> dict[Machine, str]:
     """Return what would be done on each machine that lacks something, as the script says it."""
-    said = engine.each(machines, lambda one: ssh.run(one, PLAN, stdin=SCRIPT.read_bytes()))
-    return {machine: text.strip() for machine, text in said.items() if NOTHING not in text}
+
+    def plan(machine: Machine) -> str:
+        with _sent(machine) as command:
+            return ssh.run(machine, f"{command} --dry-run").strip()
+
+    return {one: text for one, text in engine.each(machines, plan).items() if NOTHING not in text}
 
 
-def install(machines: list[Machine], steps: Steps) -> None:
-    """Do it, on all at once."""
-    where = ", ".join(machine.name for machine in machines)
-    with steps.step(f"Installation sur {where}"):
-        engine.each(machines, _install)
+def install(roots: Mapping[Machine, Sudo], steps: Steps) -> None:
+    """Do it, on all at once; CitadelleError when something is still missing afterwards."""
+
+    def run(machine: Machine) -> None:
+        with _sent(machine) as command:
+            roots[machine].run(f"{command} --yes", INSTALL_SECONDS)
+        tunnel.close(machine)
+
+    with steps.step(f"Installation sur {', '.join(machine.name for machine in roots)}"):
+        engine.each(roots, run)
+        for machine, left in plans([*roots]).items():
+            raise CitadelleError(f"{machine.name} : pas fini (« journalctl -b » là-bas).\n{left}")
 
 
-def _install(machine: Machine) -> None:
+@contextmanager
+def _sent(machine: Machine) -> Iterator[str]:
+    """Copy the scripts to a private folder there, and yield the command that runs them."""
+    lines = ["set -e", "folder=$(mktemp -d)", 'cd "$folder"', "mkdir -p scripts/server"]
+    for path in (SCRIPTS / SCRIPT, *SCRIPTS.glob("server/*")):
+        lines.append(f"printf %s {shlex.quote(path.read_text('utf-8'))} > {path.relative_to(ROOT)}")
+    said = ssh.run(machine, "sh", stdin="\n".join([*lines, "pwd"]).encode())
+    folder = shlex.quote(said.splitlines()[-1])
     try:
-        ssh.run(machine, INSTALL, stdin=SCRIPT.read_bytes(), seconds=INSTALL_SECONDS)
-    except CitadelleError as error:
-        if "sudo:" not in str(error):
-            raise
-        raise CitadelleError(
-            f"{machine.name} : « sudo » y demande un mot de passe. Copiez-y {SCRIPT.name}, et "
-            f"lancez « sudo bash {SCRIPT.name} --server »."
-        ) from None
+        yield f"bash {folder}/scripts/{SCRIPT} --server"
+    finally:
+        with suppress(ssh.UnreachableError):
+            ssh.run(machine, f"rm -r {folder}/scripts && rmdir {folder}")

@@ -34,6 +34,19 @@ while read -r address port; do
 done
 wait
 """
+# Repeats the addresses that answer a small ping and lose, without a word, the largest packet that
+# a pod sends there; with its size. Those that answer no ping come alone.
+MTU = r"""
+export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin
+while read -r address; do
+  { card=$(ip -o route get "$address" | sed 's/.* dev \([^ ]*\).*/\1/')
+    mtu=$(cat "/sys/class/net/$card/mtu"); [ "$mtu" -le 1500 ] || mtu=1500
+    ping -c1 -w2 "$address" >/dev/null || { echo "$address"; exit; }
+      case $(ping -c1 -w3 -Mdo -s$((mtu - 28)) "$address" 2>&1) in
+        *"bytes from"*|*mtu*|*"too long"*) ;; *" 0 received"*) echo "$address $mtu" ;; esac; } &
+done 2>/dev/null
+wait
+"""
 # Who does not get in, and where.
 Closed = tuple[Machine, Entrance]
 
@@ -48,6 +61,19 @@ def closed(entrances: Sequence[Entrance], free: Mapping[Machine, set[int]]) -> l
                 stack.enter_context(_published(machine, own))
         tried = engine.each(sources, lambda source: _try(source, entrances))
     return [(source, entrance) for source, found in tried.items() for entrance in found]
+
+
+def oversized(source: Machine, others: Iterable[Machine]) -> tuple[list[str], bool]:
+    """Return, in French, where its full-size packets are lost; and whether all could be tried."""
+    names = {one.address: one.name for one in others if one.address and one != source}
+    said = ssh.run(source, MTU, stdin="".join(f"{one}\n" for one in names).encode()).splitlines()
+    lost = [
+        f"ses paquets de {size} octets se perdent vers {names[address]} : donnez aux cartes des "
+        f"deux machines la MTU du lien (« tracepath {address} »)"
+        for address, _, size in sorted(line.partition(" ") for line in said)
+        if address in names and size
+    ]
+    return lost, names.keys().isdisjoint(said)
 
 
 def _try(source: Machine, entrances: Sequence[Entrance]) -> list[Entrance]:

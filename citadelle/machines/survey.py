@@ -10,7 +10,8 @@ from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.clients import engine, ssh
+from citadelle.clients import engine, ssh, tunnel
+from citadelle.machines import hardening
 from citadelle.model.located import Machine
 
 # The oldest engine that this project has been run on.
@@ -26,6 +27,7 @@ LOOK = r"""
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
 export PATH LC_ALL
 disk=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null)
+[ -z "$disk" ] || echo answers=1
 disk=${disk:-/var/lib/docker}
 while [ ! -d "$disk" ]; do disk=$(dirname "$disk"); done
 df -Pk "$disk" | sed -n '2s/^.* \([0-9][0-9]*\)  *[0-9]*% .*$/disk=\1/p'
@@ -61,16 +63,22 @@ class Survey:
         return {int(port, 16) for port in self.facts.get("port", [])}
 
 
-def look(machine: Machine) -> Survey:
-    """Ask a machine; UnreachableError when it does not answer."""
+def facts_of(machine: Machine) -> dict[str, list[str]]:
+    """Return what a machine's own programs say of it."""
     facts: dict[str, list[str]] = {}
-    for line in ssh.run(machine, LOOK).splitlines():
+    for line in ssh.run(machine, LOOK + hardening.LOOK).splitlines():
         name, _, value = line.partition("=")
         facts.setdefault(name, []).append(value)
+    return facts
+
+
+def look(machine: Machine) -> Survey:
+    """Ask a machine; UnreachableError when it does not answer."""
+    facts = facts_of(machine)
     found = Survey(machine, facts, _ahead(machine), _engine(machine))
     if "closed" in facts:
         # An account has the groups that it had when it logged in.
-        ssh.close(machine)
+        tunnel.close(machine)
     return found
 
 
@@ -96,6 +104,7 @@ def problems(survey: Survey) -> Iterator[str]:
     """Say what is wrong with a machine whatever runs there, and what to do about it."""
     yield from _clock(survey.ahead)
     yield from _engine_problems(survey) if survey.engine else [_silent(survey.facts)]
+    yield from hardening.blocking(survey.facts, survey.engine)
     address = survey.machine.address
     if address and address not in survey.facts.get("address", []):
         yield f"{address} n'est pas une de ses adresses : corrigez « address » dans machines.yml"
@@ -116,11 +125,8 @@ def _engine_problems(survey: Survey) -> Iterator[str]:
         yield f"Docker {version} : 20.10 au moins, mettez-le à jour"
     if not (survey.engine.get("MemoryLimit") and survey.engine.get("PidsLimit")):
         yield "la mémoire des conteneurs n'est pas bornée : cgroup_enable=memory au noyau"
-    if not survey.number("forwards"):
-        yield (
-            "net.ipv4.ip_forward = 0, aucun port publié ne répond : ôtez-le de /etc/sysctl.d (un "
-            "durcissement ?), puis redémarrez Docker"
-        )
+    yield from hardening.broken(survey.facts)
+    yield from hardening.latent(survey.facts)
 
 
 def _silent(facts: dict[str, list[str]]) -> str:
@@ -130,6 +136,8 @@ def _silent(facts: dict[str, list[str]]) -> str:
             f"« {account[0]} » n'a pas accès à Docker : « sudo usermod -aG docker {account[0]} » "
             "(autant que root), puis relancez"
         )
+    if "answers" in facts:
+        return "Docker répond là-bas, pas par SSH : « invoke machines.prepare » installe Python 3"
     if "engine" in facts:
         return "Docker ne répond pas : « invoke machines.prepare » le démarre"
     return "pas de Docker : « invoke machines.prepare » l'installe"

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
 from citadelle.model.roles import Role
 from citadelle.model.settings import Settings
 from citadelle.model.variables import Secret
@@ -115,7 +117,8 @@ KEPT = {
 def digest(settings: Settings, name: str) -> str:
     """Return what tells one value of a secret from another, and not what it is (scrypt)."""
     secret, salt = settings.secrets()[name].reveal(), settings.cluster_name
-    return hashlib.scrypt(secret.encode(), salt=salt.encode(), n=2**14, r=8, p=1, dklen=16).hex()
+    # Not hashlib's: in FIPS mode, the system's OpenSSL has none.
+    return Scrypt(salt.encode(), length=16, n=2**14, r=8, p=1).derive(secret.encode()).hex()
 
 
 def internal_digest(secrets: Mapping[str, Secret]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
@@ -228,6 +229,16 @@ class Topology:
         """
         loopback = IPv4Address(self.settings.bind_address).is_loopback
         return self.subnets["front"] if loopback and not self.several else None
+
+    def bridge_within(self, networks: Iterable[str]) -> IPv4Address | None:
+        """Return the bridge's address if some client networks hold it without meaning to.
+
+        While the engine's firewall rules are missing, its proxy shows every client there.
+        """
+        bridge = self.gateway_address("front")
+        holding = [one for one in map(IPv4Network, networks) if bridge in one]
+        meant = any(one.subnet_of(self.settings.subnet) or not one.prefixlen for one in holding)
+        return bridge if holding and not (meant or self.only_from) else None
 
     def datacenter(self, node: str) -> str:
         """Return where a node is."""

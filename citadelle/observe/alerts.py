@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
@@ -14,11 +15,14 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
+from citadelle.observe.maintenance import nodes_of
 
 # By the name that Alertmanager has for each way out.
 WAYS = {"email": "courriel", "webhook": "webhook"}
 # It gathers for five seconds and is asked every five; a server that does not answer takes time.
 SENT_SECONDS = 60.0
+# The author of the silences that `machines.resume` ends.
+MAINTENANCE = "machines.drain"
 
 
 def trial(cluster: Cluster) -> dict[str, bool]:
@@ -65,6 +69,27 @@ def silence(cluster: Cluster, alert: str, hours: int, why: str) -> None:
     _amtool(cluster, "silence", "add", *duration, f"alertname={alert}")
 
 
+def silence_machine(cluster: Cluster, machine: str, minutes: int) -> None:
+    """Replace the silence of a machine's alerts by one of some minutes, or by none."""
+    topology = cluster.topology
+    nodes = nodes_of(topology, machine)
+    if not topology.watch or topology.watch[0] in nodes:
+        return
+    known = json.loads(_amtool(cluster, "--output=json", "silence", "query")) or []
+    if old := [one["id"] for one in known if one["createdBy"] == MAINTENANCE]:
+        _amtool(cluster, "silence", "expire", *old)
+    elsewhere = {topology.datacenter(node) for node in topology.nodes if node not in nodes}
+    sites = {*map(topology.datacenter, nodes)} - elsewhere
+    matchers = [f'instance=~"{"|".join(nodes)}"', *(f'datacentre="{site}"' for site in sites)]
+    why = (
+        f"--duration={minutes}m",
+        f"--comment=maintenance de {machine}",
+        f"--author={MAINTENANCE}",
+    )
+    for matcher in matchers if minutes and nodes else ():
+        _amtool(cluster, "silence", "add", *why, matcher)
+
+
 def checks(cluster: Cluster) -> str:
     """Return a configuration of Nagios with a service for each alert."""
     require(cluster)
@@ -95,8 +120,10 @@ def _counts(prometheus: Prometheus, what: str) -> dict[str, float]:
     return {way: sum(r["value"] for r in rows if r["integration"] == way) for way in WAYS}
 
 
-def _amtool(cluster: Cluster, *argv: str) -> None:
+def _amtool(cluster: Cluster, *argv: str) -> str:
     """Run Alertmanager's own tool where Prometheus is, by whose certificate it is let in."""
     node = cluster.topology.container(cluster.topology.watch[0])
     url = f"--alertmanager.url=https://localhost:{cluster.settings.alerts_port}"
-    engine.execute(node, "amtool", url, "--http.config.file=/etc/citadelle/amtool.yml", *argv)
+    return engine.execute(
+        node, "amtool", url, "--http.config.file=/etc/citadelle/amtool.yml", *argv
+    )

@@ -14,17 +14,18 @@ from citadelle.backup import backups, drilled, mirror, repository, vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
-from citadelle.clients import connect, dcs, lag, pgbouncer
+from citadelle.clients import connect, dcs, engine, lag, pgbouncer
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import containers, freshness
-from citadelle.machines import vip
+from citadelle.machines import hardening, survey, vip
 from citadelle.model import rules_places
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import diagnosis, fatal, major, primary, words
+from citadelle.observe import diagnosis, fatal, maintenance, major, primary, words
+from citadelle.observe.maintenance import Maintenance
 from citadelle.pki import overlap
 from citadelle.pki.site import service
 
@@ -79,6 +80,12 @@ class Status:
     inspected: dict[str, dict[str, Any]] = field(default_factory=dict, repr=False)
     # That changes wait, or that the cluster has drifted (French).
     pending: list[str] = field(default_factory=list)
+    maintenance: Maintenance | None = None
+
+    @property
+    def drained(self) -> list[str]:
+        """The nodes that stay stopped for their machine's maintenance."""
+        return self.maintenance.nodes(self.topology) if self.maintenance else []
 
     @property
     def leader(self) -> str | None:
@@ -150,11 +157,11 @@ class Status:
         return found + replication_problems(self.topology, self.members, self.paused)
 
     def summary(self) -> list[str]:
-        """Return the problems for a person: without the symptoms of a lost datacentre."""
+        """Return the problems for a person: without the symptoms of a lost or drained site."""
         lost = diagnosis.lost_sites(self.topology, self.containers)
         if lost and not self.leader:
             return self.causes
-        nodes = tuple(node for nodes in lost.values() for node in nodes)
+        nodes = (*self.drained, *(node for nodes in lost.values() for node in nodes))
         return [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
 
     def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
@@ -170,6 +177,7 @@ class Status:
     def warnings(self) -> list[str]:
         """Return what will need somebody, in French: choices of places, refused clients, ends."""
         return [
+            *([str(self.maintenance)] if self.maintenance else []),
             *rules_places.warned(self.topology),
             *self.held,
             *self.crowded,
@@ -204,6 +212,8 @@ class Status:
             "problems": self.problems(),
             "warnings": self.warnings(),
             "pending_changes": bool(self.pending),
+            "maintenance": self.maintenance
+            and {key: getattr(self.maintenance, key) for key in ("machine", "who", "since")},
             "silent_machines": [*self.silent],
             "virtual_address": (
                 {"address": self.topology.vip, "holders": self.vip_holders}
@@ -253,14 +263,18 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     states = containers.words(cluster.topology, found, silent)
     leader = next((m.name for m in members if m.role == "leader"), None)
     starting = [m.name for m in members if m.state == "starting"]
+    voters, state = Etcd(cluster).members(), None
+    with suppress(CitadelleError):  # etcd's own problems are told
+        state = maintenance.read(cluster) if any(one.healthy for one in voters) else None
     return Status(
+        maintenance=state,
         topology=cluster.topology,
         causes=[*primary.awaited(cluster.topology, leader, starting)]
         if leader and starting
         else [],
         ca=str(shown),
         members=members,
-        etcd=Etcd(cluster).members(),
+        etcd=voters,
         containers=states,
         paused=paused,
         unstarted=containers.unstarted(cluster.topology, found),
@@ -338,8 +352,14 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
 def _failures(seen: Status) -> Iterator[str]:
     """Yield the datacentres that are lost, and why components do not start."""
     quorum = any(member.healthy for member in seen.etcd)
-    for name in diagnosis.lost_sites(seen.topology, seen.containers):
-        yield diagnosis.lost_site(seen.topology, name, seen.leader, quorum=quorum)
+    for name, nodes in diagnosis.lost_sites(seen.topology, seen.containers).items():
+        if not (seen.leader and {*nodes} <= {*seen.drained}):
+            yield diagnosis.lost_site(seen.topology, name, seen.leader, quorum=quorum)
+    if seen.topology.several and seen.problems():
+        answering = [one for one in seen.topology.machines if one.name not in seen.silent]
+        with suppress(CitadelleError):
+            for machine, facts in engine.each(answering, survey.facts_of).items():
+                yield from (f"{machine.name} : {one}" for one in hardening.broken(facts))
     yield from fatal.causes(seen.topology, seen.containers, seen.inspected)
 
 

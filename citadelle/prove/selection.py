@@ -96,7 +96,10 @@ def _impossible() -> dict[str, str]:
     root, git = os.geteuid() == 0, (ROOT / ".git").exists()
     needs = {
         "compat": (git, "un clone git"),
-        "machines": (root and shutil.which("sshd"), "root et openssh-server"),
+        "machines": (
+            root and git and shutil.which("mmdebstrap"),
+            "root, un clone git et mmdebstrap",
+        ),
         "airgap_rpms": (git and shutil.which("dpkg-scanpackages"), "un clone git et dpkg-dev"),
         "airgap": (root and git, "root et un clone git"),
         "engine": (root and git and shutil.which("mmdebstrap"), "root, un clone git et mmdebstrap"),

@@ -10,15 +10,17 @@
 #   selon_la_machine facultatif : « true » quand le contrôle peut réussir ailleurs (disque chiffré,
 #                    autres valeurs dans .env). Sans cela, un écart dont le contrôle réussit est périmé,
 #                    et le rapport demande de le retirer.
+#   sur_une_machine  facultatif : « true » quand l'écart ne vaut pas sur plusieurs serveurs.
 
 - controle: LI-04
   justification: >-
-    Le chiffrement au repos est l'affaire du disque de l'hôte (LUKS) : à poser à l'installation de la
-    machine, hors du périmètre de ce dépôt.
+    Un cluster sur une seule machine sert aux essais. Sur des serveurs, chiffrez les disques
+    (docs/serveurs.md), ou inscrivez votre propre écart.
   relu_par: responsable du projet
   le: 2026-11-22
   revoir_avant: 2027-05-22
   selon_la_machine: true
+  sur_une_machine: true
 
 - controle: LI-05
   justification: >-

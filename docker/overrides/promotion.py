@@ -17,6 +17,8 @@ from overrides import override, require
 
 # Touched by docker/monitor/replica.py.
 NOSYNC = Path("/run/patroni/nosync")
+# Touched by `invoke machines.drain`: a remote standby may be synchronous, after any other.
+SYNC = Path("/run/patroni/sync")
 
 
 def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
@@ -45,7 +47,10 @@ def _start_on_own_timeline(server: Postgresql, *more: object, **named: object) -
 
 
 def _tags_of_now(loop: Ha) -> dict[str, Any]:
-    return {**_tags(loop), **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
+    tags = _tags(loop)
+    if SYNC.exists() and not tags.get("nosync"):
+        tags["sync_priority"] = tags.get("sync_priority") or 1
+    return {**tags, **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
 
 
 require(Ha, "state_handler", "dcs")

@@ -12,8 +12,10 @@ import json
 import os
 import select
 import signal
+import socket
 import subprocess
 import sys
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
@@ -33,6 +35,8 @@ IP, NFT = "/usr/sbin/ip", "/usr/sbin/nft"
 RENEW_SECONDS, LIFE_SECONDS = 1, 5
 # Rounds between two looks at the table: reloading a firewall may flush every table.
 TABLE_ROUNDS = 5
+# RFC 826: its EtherType, and the start of a request for IPv4 on Ethernet.
+ARP, ARP_REQUEST = 0x0806, bytes.fromhex("0001080006040001")
 
 
 def run(*argv: str, check: bool = True) -> subprocess.CompletedProcess[bytes]:
@@ -49,9 +53,23 @@ def interface(own: str) -> str:
     sys.exit(f"Aucune carte n'a {own} : voir « address » dans machines.yml.")
 
 
-def follow(keepalived: subprocess.Popen[bytes], states: int, place: list[str], table: str) -> None:
+def announce(device: str, address: str, own: str) -> None:
+    """Send an ordinary ARP request from the address: hardened clients drop gratuitous ones."""
+    with suppress(OSError), socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as link:
+        link.bind((device, 0))
+        sender = link.getsockname()[4] + socket.inet_aton(address)
+        request = ARP_REQUEST + sender + bytes(6) + socket.inet_aton(own)
+        link.sendto(request, (device, ARP, 0, 0, b"\xff" * 6))
+
+
+def follow(
+    keepalived: subprocess.Popen[bytes],
+    states: int,
+    place: list[str],
+    vip: configparser.SectionProxy,
+) -> None:
     """Keep the table loaded, and the address alive while it is ours, until keepalived ends."""
-    master, life = False, str(LIFE_SECONDS)
+    master, life, table = False, str(LIFE_SECONDS), vip["table"]
     for number in count(1):
         if select.select([states], [], [], RENEW_SECONDS)[0]:
             # Whole lines, such as: INSTANCE "citadelle" MASTER 100
@@ -63,6 +81,7 @@ def follow(keepalived: subprocess.Popen[bytes], states: int, place: list[str], t
             return
         if master:
             run(IP, "address", "change", *place, "valid_lft", life, "preferred_lft", life)
+            announce(place[-1], vip["address"], vip["machine"])
         if not number % TABLE_ROUNDS and run(NFT, "list table ip", table, check=False).returncode:
             run(NFT, "--file", f"{CONF}/nftables.conf")
 
@@ -82,7 +101,7 @@ def main() -> int:
     # It then tells the others, who take the address at once.
     signal.signal(signal.SIGTERM, lambda *_: keepalived.terminate())
     try:
-        follow(keepalived, states, place, vip["table"])
+        follow(keepalived, states, place, vip)
     finally:
         keepalived.terminate()
         keepalived.wait()

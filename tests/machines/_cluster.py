@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from citadelle.base.progress import wait_until
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import sudo, tunnel
 from citadelle.clients.patroni import Patroni
+from citadelle.machines import prepare
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from tests import operator
+from tests.machines._laboratory import Laboratory
+from tests.machines._server import ACCOUNT, PASSWORD
 
 # Named deadlines, in seconds, for two cores that play four machines: images to build and to send.
 UP_SECONDS = 600
@@ -17,9 +21,9 @@ STEADY_SECONDS = 4
 RESERVE = "  srv4: {{ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {}}}\n"
 
 
-def invoke(cluster: Cluster, *task: str, code: int = 0) -> str:
+def invoke(cluster: Cluster, *task: str, code: int = 0, stdin: str = "") -> str:
     """Run an operator's command that may take long; return what it says."""
-    done = operator.invoke(cluster.home, *task, seconds=UP_SECONDS)
+    done = operator.invoke(cluster.home, *task, stdin=stdin, seconds=2 * UP_SECONDS)
     print(done.stdout, done.stderr)
     assert done.returncode == code, done.stderr
     return done.stdout + done.stderr
@@ -41,3 +45,25 @@ def described(cluster: Cluster, text: str) -> Cluster:
     """Return the cluster after a change of machines.yml."""
     cluster.home.machines.write_text(text)
     return Cluster.load(cluster.home)
+
+
+def install(lab: Laboratory, *names: str) -> None:
+    """Prepare new servers, as docs/machines.md says."""
+    for name in names:
+        lab.hosts[name].sh(f"usermod -aG docker {ACCOUNT}")
+        tunnel.close(lab.machine(name))
+    prepare.install(sudo.obtain(map(lab.machine, names), lambda _: PASSWORD), Steps())
+
+
+def reinstall(lab: Laboratory, name: str) -> None:
+    """Give a server that is off a new system, and prepare it."""
+    lab.hosts[name].wipe()
+    lab.boot(name)
+    install(lab, name)
+
+
+def open_firewalls(lab: Laboratory, cluster: Cluster) -> None:
+    """Run on each server the lines for VRRP that `invoke flows` gives."""
+    for block in invoke(cluster, "flows", "--form", "firewalld").split("# ")[1:]:
+        name, *lines = block.splitlines()
+        lab.hosts[name].sh("\n".join(line for line in lines if "--direct" not in line))

@@ -1,4 +1,4 @@
-"""Machines on one network, made on the spot: each with an engine and an OpenSSH server.
+"""Servers on one network, made on the spot.
 
 The bridge between them is in a namespace of its own: the firewall of this machine, which drops
 what it forwards as soon as it has an engine, never sees their packets, and nothing is left of it
@@ -10,42 +10,27 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 from collections.abc import Sequence
-from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
-from citadelle.base.progress import wait_until
 from citadelle.model import located
-from tests.machine import PLUGGED, Machine, child, held
+from tests.machine import child, held
+from tests.machines._server import ACCOUNT, Server
 
 # For measurements between machines of a laboratory (RFC 2544, C.2.2): nobody's.
 NETWORK = IPv4Network("198.18.0.0/24")
 OPERATOR = NETWORK[1]
 FIRST_HOST = 11
 LEG = "citadelle-lab"
-SSH_SECONDS = 30
 SWITCH = "ip link add lan type bridge && ip link set lan up && echo ready && exec sleep infinity"
-SERVER = f"""\
-ListenAddress {{address}}
-HostKey {PLUGGED}/host_key
-AuthorizedKeysFile {PLUGGED}/authorized_keys
-PasswordAuthentication no
-UsePAM no
-"""
-# With folders that a system makes when it starts, and logs of its own.
-SERVE = f"""
-mount -t tmpfs tmpfs /var/log && mkdir /run/sshd /run/lock
-exec /usr/sbin/sshd -f {PLUGGED}/sshd_config
-"""
 # As in the operator's own ~/.ssh/config.
 CLIENT = """\
 Host {name}
   HostName {address}
-  User root
+  User {user}
   IdentityFile {folder}/key
   IdentitiesOnly yes
   UserKnownHostsFile {folder}/known_hosts
@@ -54,59 +39,21 @@ Host {name}
 WRAPPER = '#!/bin/sh\nexec {ssh} -F {folder}/config "$@"\n'
 
 
-@dataclass
-class Host(Machine):
-    """A machine with a network card, at an address that its OpenSSH server listens to."""
-
-    address: IPv4Address
-    switch: int
-
-    @property
-    def name(self) -> str:
-        """Its name for the operator."""
-        return self.state.name
-
-    def power_on(self) -> None:
-        """Start it, plug its cable in, and start its OpenSSH server."""
-        super().power_on()
-        # The same card after each start: the others remember it.
-        card = f"02:00:{self.address.packed.hex(':')}"
-        ip("link", "add", self.name, "netns", str(self.switch), "type", "veth",
-           "peer", "name", "eth0", "address", card, "netns", str(self.pid))  # fmt: skip
-        ip("link", "set", self.name, "master", "lan", "up", space=self.switch)
-        ip("address", "add", f"{self.address}/{NETWORK.prefixlen}", "dev", "eth0", space=self.pid)
-        ip("link", "set", "eth0", "up", space=self.pid)
-        started = self.run("sh", "-c", SERVE)
-        assert started.returncode == 0, started.stdout
-        wait_until(self._silent, f"OpenSSH de {self.name}", SSH_SECONDS)
-
-    def cut_power(self) -> None:
-        """Take the cable out as well: it would go with the machine, but some time later."""
-        ip("link", "delete", self.name, space=self.switch)
-        super().cut_power()
-
-    def _silent(self) -> str | None:
-        with socket.socket() as probe:
-            probe.settimeout(SSH_SECONDS)
-            return (
-                os.strerror(code) if (code := probe.connect_ex((str(self.address), 22))) else None
-            )
-
-
 class Laboratory:
     """The switch, the operator's leg and keys, and the machines by name."""
 
-    def __init__(self, folder: Path, names: Sequence[str]) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, names: Sequence[str], system: Path) -> None:
+        self.folder, self.system = folder, system
         # The operator's connections; below the checkout, a socket's name could be too long.
         self.temporary = Path(tempfile.mkdtemp(prefix="citadelle-lab-"))
         self.switch = held(["--net"], ["sh", "-c", SWITCH])
-        self.hosts: dict[str, Host] = {}
+        self.hosts: dict[str, Server] = {}
         try:
             self._plug_operator()
             self._keys()
             for number, name in enumerate(names):
                 self._add(name, NETWORK[FIRST_HOST + number])
+            self.boot(*names)
         except BaseException:
             self.stop()
             raise
@@ -129,6 +76,8 @@ class Laboratory:
         ip("link", "set", "operator", "master", "lan", "up", space=space)
         ip("address", "add", f"{OPERATOR}/{NETWORK.prefixlen}", "dev", LEG)
         ip("link", "set", LEG, "up")
+        # The clients are hardened too.
+        Path(f"/proc/sys/net/ipv4/conf/{LEG}/drop_gratuitous_arp").write_text("1")
 
     def _keys(self) -> None:
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -140,19 +89,28 @@ class Laboratory:
 
     def _add(self, name: str, address: IPv4Address) -> None:
         """Make a machine that lets the operator in, and that the operator knows."""
-        plugged = self.folder / f"{name}-ssh"
-        plugged.mkdir()
-        _generate(plugged / "host_key")
-        shutil.copy(self.folder / "key.pub", plugged / "authorized_keys")
-        (plugged / "sshd_config").write_text(SERVER.format(address=address))
+        keys = self.folder / f"{name}-ssh"
+        keys.mkdir()
+        _generate(keys / "ssh_host_ed25519_key")
+        shutil.copy(self.folder / "key.pub", keys / "authorized_keys")
         self.learn(name, address)
         with (self.folder / "config").open("a") as config:
-            config.write(CLIENT.format(name=name, address=address, folder=self.folder))
-        self.hosts[name] = Host(plugged, self.folder / name, address, child(self.switch.pid))
+            config.write(
+                CLIENT.format(name=name, address=address, folder=self.folder, user=ACCOUNT)
+            )
+        interface, switch = IPv4Interface((address, NETWORK.prefixlen)), child(self.switch.pid)
+        self.hosts[name] = Server(self.system, keys, self.folder / name, interface, switch)
+
+    def boot(self, *names: str) -> None:
+        """Start some servers at once, and wait for them."""
+        for name in names:
+            self.hosts[name].power_on()
+        for name in names:
+            self.hosts[name].boot()
 
     def learn(self, name: str, address: IPv4Address) -> None:
         """Put a machine's key among those that the operator knows."""
-        key = (self.folder / f"{name}-ssh" / "host_key.pub").read_text()
+        key = (self.folder / f"{name}-ssh" / "ssh_host_ed25519_key.pub").read_text()
         with (self.folder / "known_hosts").open("a") as known:
             known.write(f"{address} {key}")
 
@@ -162,8 +120,7 @@ class Laboratory:
             subprocess.run(["ssh", f"-S{connection}", "-Oexit", "all"], check=False)
         shutil.rmtree(self.temporary)
         for host in self.hosts.values():
-            if host.init.poll() is None:  # a failed test may have left it off
-                host.stop()
+            host.cut_power()
         ip("link", "delete", LEG)  # it would go with the switch, but some time later
         self.switch.kill()
         self.switch.communicate()

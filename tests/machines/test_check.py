@@ -8,12 +8,13 @@ import pytest
 
 from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, ssh
+from citadelle.clients import engine, tunnel
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located
 from tests import operator
-from tests.machines._laboratory import Host, Laboratory
+from tests.machines._laboratory import Laboratory
+from tests.machines._server import ACCOUNT, PASSWORD, Server
 from tests.several import SEVERAL
 
 # A clock of its own is beyond a namespace: what says the time is told to be late.
@@ -41,7 +42,7 @@ def check(cluster: Cluster) -> tuple[int, str]:
     return done.returncode, done.stdout
 
 
-def drop(host: Host, table: str, chain: str, port: int, *more: str) -> None:
+def drop(host: Server, table: str, chain: str, port: int, *more: str) -> None:
     """Have a machine's firewall drop what comes for a port."""
     rule = ("-p", "tcp", "--dport", str(port), *more, "-j", "DROP")
     done = host.run("iptables", f"--table={table}", "-I", chain, *rule)
@@ -75,17 +76,15 @@ def restarted(lab: Laboratory) -> Iterator[None]:
     """Rules, mounts and programs are gone afterwards."""
     yield
     for name, host in lab.hosts.items():
-        host.restart()
-        ssh.close(lab.machine(name))  # it would be noticed some seconds later
+        host.reboot()
+        tunnel.close(lab.machine(name))
 
 
 def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: Located) -> None:
     """All told at once, each on its machine."""
     settings = cluster.settings
     lab.hosts["srv1"].run("sh", "-c", LATE)
-    lab.hosts["srv2"].run(
-        "sh", "-c", f"python3 -m http.server {settings.pg_port} >/dev/null 2>&1 &"
-    )
+    lab.hosts["srv2"].sh(f"systemd-run python3 -m http.server {settings.pg_port}")
     closed, source = settings.etcd_client_port, str(lab.hosts["srv1"].address)
     drop(lab.hosts["srv3"], "raw", "PREROUTING", closed, "--source", source)
     code, said = check(cluster)
@@ -105,8 +104,31 @@ def test_silent(lab: Laboratory, cluster: Cluster) -> None:
     """One that is off is told, and the others are looked at."""
     lab.hosts["srv3"].cut_power()
     code, said = check(cluster)
-    lab.hosts["srv3"].power_on()
-    lab.hosts["srv3"].start_engine()
+    lab.hosts["srv3"].boot()
 
     assert code == 1
     assert "srv3 ✘ ne répond pas" in " ".join(said.split())
+
+
+def test_hardening_is_named_with_its_file(lab, cluster, restarted):
+    """What passes today, and would cut the pods later; `up` refuses what never works."""
+    sysctl, daemon = "/etc/sysctl.d/99-cis.conf", "/etc/docker/daemon.json"
+    one, two, three = (lab.hosts[f"srv{number}"] for number in (1, 2, 3))
+    one.sh(f"printf '# CIS\\nnet.ipv4.ip_forward=0\\n' > {sysctl}; systemctl disable docker")
+    two.sh(f"iptables -t raw -I PREROUTING -s {one.address} -m length --length 1401: -j DROP")
+    three.sh(f"""echo '{{"userns-remap": "{ACCOUNT}"}}' > {daemon}; systemctl restart docker""")
+    try:
+        code, said = check(cluster)
+        refused = operator.invoke(cluster.home, "up")
+    finally:
+        one.sh(f"rm {sysctl}")
+        three.sh(f"rm {daemon}")
+    prepared = operator.invoke(cluster.home, "machines.prepare", "--yes", stdin=f"{PASSWORD}\n")
+
+    assert code == 1
+    for words in (f"{sysctl}, ligne 2", "démarrage : docker", "se perdent vers srv2", daemon):
+        assert words in said
+    assert (refused.returncode, "userns-remap" in refused.stderr) == (2, True)
+    assert engine.names("volume", cluster.topology.machines) == []
+    assert prepared.returncode == 0, prepared.stderr
+    one.sh("systemctl is-enabled docker")

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import json
+import shlex
 import socket
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
+import psycopg
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.prometheus import Prometheus
+from citadelle.deploy import containers
 from citadelle.model import flows
 from citadelle.model.cluster import Cluster
 from citadelle.prove.stress.plan import LoadPlan
@@ -22,6 +25,7 @@ from citadelle.prove.stress.run import running
 from citadelle.prove.wire.needles import PROXY_V2, Needles
 from citadelle.recovery import in_place
 from citadelle.recovery.copies import Request
+from tests import operator
 from tests.machines import _wire
 from tests.machines._cluster import BACK_SECONDS, STEADY_SECONDS, invoke
 from tests.machines._laboratory import OPERATOR, Laboratory
@@ -36,6 +40,11 @@ def test_healthy(cluster: Cluster) -> None:
     seen = json.loads(invoke(cluster, "status", "--json"))
 
     assert (seen["healthy"], seen["silent_machines"]) == (True, [])
+
+
+def test_no_node_has_the_workstation_s_proxies(cluster):
+    """Health checks would send localhost there."""
+    assert "proxy.invalid" not in str(containers.inspected(cluster))
 
 
 def test_real_client(cluster: Cluster) -> None:
@@ -71,6 +80,15 @@ def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
         time.sleep(1)
         connection.execute("DROP TABLE lits")
     wanted = ("--to", f"{before.astimezone(ZoneInfo(cluster.settings.time_zone)):%H:%M:%S}")
+    invoke(cluster, "restore", "--aside", *wanted)
+    with operator.started(cluster.home, "restore.tunnel") as opened:
+        opened.until("psql ")
+        place, password = (
+            shlex.split(opened.said.splitlines()[-1])[1],
+            cluster.settings.app_password,
+        )
+        with psycopg.connect(place, password=password.reveal()) as copy:
+            assert copy.execute("SELECT numero FROM lits").fetchone() == (1,)
     invoke(cluster, "restore", "--aside", *wanted, "--table", "public.lits")
     in_place.run(cluster, Request(), lambda _: None, Steps())
 

@@ -26,15 +26,15 @@ from citadelle.model.roles import UID, Role
 from citadelle.observe import status
 from citadelle.prove.audit.reads import fresh
 from citadelle.prove.audit.vip import CONTROLS
-from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
-from tests.machines._laboratory import NETWORK, OPERATOR, Host, Laboratory
+from tests.machines._cluster import BACK_SECONDS, invoke, open_firewalls, primary, problems
+from tests.machines._laboratory import NETWORK, OPERATOR, Laboratory
+from tests.machines._server import Server
 from tests.operator import change_env
 from tests.probes import audit
 
 ADDRESS = str(NETWORK[100])
 # Between two writes, at most; then so long before the test gives up.
 GAP_SECONDS, LOST_SECONDS = 5.0, 60
-PREPARED = "/opt/citadelle/relance"
 # Those of docs/adresse-unique.md: without them, a client waits for a dead machine for minutes.
 TIMEOUTS = {
     "connect_timeout": 2,
@@ -88,7 +88,7 @@ def _client(cluster: Cluster, service: str, **more: int) -> psycopg.Connection[A
     return psycopg.connect(**known | place | more, autocommit=True)
 
 
-def _longest_gap(cluster: Cluster, service: str, host: Host) -> float:
+def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
     """Write without end while a machine loses its power, and until a write follows that."""
     link = _client(cluster, service, **TIMEOUTS)
     link.execute(connect.WRITE)
@@ -121,10 +121,11 @@ def before(cluster: Cluster) -> Iterator[dict[str, str]]:
 
 
 @pytest.fixture(scope="module")
-def served(cluster: Cluster, before: dict[str, str]) -> Cluster:
+def served(lab: Laboratory, cluster: Cluster, before: dict[str, str]) -> Cluster:
     """The running cluster, once it has the address."""
     _set(cluster, ADDRESS)
     assert "haproxy2-vip" in invoke(cluster, "certs", "plan")
+    open_firewalls(lab, cluster)
     invoke(cluster, "up")
     return Cluster.load(cluster.home)
 
@@ -225,15 +226,27 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
         with _client(served, "rw") as link:
             seen = link.execute("SELECT host(inet_client_addr())").fetchone()
     finally:
-        if host.init.poll() is not None:
-            host.power_on()
-            host.start_engine()
-            host.run(PREPARED)
+        host.boot()
         wait_until(lambda: problems(served), f"{holder} de retour", BACK_SECONDS)
 
     assert gap <= GAP_SECONDS
     assert seen == (str(OPERATOR),)
     assert holder not in _holders(lab)
+
+
+def test_leaves_a_drained_or_rebooted_machine(lab, served):
+    """The client follows it each time."""
+    _give(lab, served, "srv3")
+    invoke(served, "machines.drain", "srv3", "--drain", "0")
+    assert _holders(lab) == ["srv1"]
+    invoke(served, "machines.resume")
+
+    lab.hosts["srv1"].reboot()
+
+    assert _holders(lab) == ["srv3"]
+    wait_until(lambda: problems(served), "srv1 de retour", BACK_SECONDS)
+    with _client(served, "pooled") as link:
+        link.execute(connect.WRITE)
 
 
 def test_turned_off(lab: Laboratory, served: Cluster) -> None:

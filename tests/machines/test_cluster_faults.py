@@ -28,6 +28,7 @@ from tests.machines._cluster import (
     invoke,
     primary,
     problems,
+    reinstall,
 )
 from tests.machines._laboratory import Laboratory
 from tests.several import SEVERAL
@@ -36,7 +37,6 @@ from tests.several import SEVERAL
 AFTER_SECONDS = 20
 # Of one try; docs/pannes.md has what was measured.
 GAP_SECONDS = 5.0
-PREPARED = "/opt/citadelle/relance"
 # Once srv4 has the nodes of srv3, which died.
 REPLACED = SEVERAL.replace("srv3", "srv4").replace("198.18.0.13", "198.18.0.14")
 
@@ -98,11 +98,9 @@ def test_silent_machine_is_unknown(cluster: Cluster) -> None:
 
 
 def test_comes_back_by_itself(lab: Laboratory, cluster: Cluster) -> None:
-    """With what `machines.prepare` has left there, which systemd would start."""
+    """With what `machines.prepare` has left there."""
     host = lab.hosts["srv2"]
-    host.power_on()
-    host.start_engine()
-    assert host.run(PREPARED).returncode == 0
+    host.boot()
 
     wait_until(lambda: problems(cluster), "srv2 de retour", BACK_SECONDS)
 
@@ -138,9 +136,7 @@ def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
     assert problems(replaced) is None
     assert pgbackrest.state(replaced.topology)["backups"]
     # As docs/machines.md wants it: with its disks, it would come back as another pg3.
-    lost.wipe()
-    lost.power_on()
-    lost.start_engine()
+    reinstall(lab, lost.name)
 
 
 @pytest.fixture
@@ -161,8 +157,7 @@ def test_preferred_datacentre_comes_back(lab: Laboratory, remote_alone: Cluster)
     with pytest.raises(CitadelleError, match="muette ou vide"):
         failback.run(remote_alone, Steps(), lambda sentence: sentence)
     for name in ("srv1", "srv2"):
-        lab.hosts[name].power_on()
-        lab.hosts[name].start_engine()
+        lab.hosts[name].boot()
     sentence = failback.sentence(failback.under_way(remote_alone.home))
     invoke(remote_alone, "dr.failback", "--confirm", sentence)
 
@@ -174,10 +169,7 @@ def test_preferred_datacentre_comes_back(lab: Laboratory, remote_alone: Cluster)
 def test_preferred_datacentre_burns(lab: Laboratory, remote_alone: Cluster) -> None:
     """What was lost is born again on new machines."""
     for name in ("srv1", "srv2"):
-        host = lab.hosts[name]
-        host.wipe()
-        host.power_on()
-        host.start_engine()
+        reinstall(lab, name)
     invoke(remote_alone, "certs", "up")
     invoke(remote_alone, "switchover")
 

@@ -57,7 +57,6 @@ def test_power_cut(lab: Laboratory, old: Cluster, monkeypatch: pytest.MonkeyPatc
         upgrade.run(old, "18", Steps())
     connect.write(old, "rw")
 
-    lab.hosts["srv1"].power_on()
-    lab.hosts["srv1"].start_engine()
+    lab.hosts["srv1"].boot()
     upgrade.back(old, Steps())
     wait_until(lambda: problems(old), "srv1 de retour", BACK_SECONDS)

@@ -10,11 +10,12 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
-from citadelle.clients import engine, operator_lock, ssh
+from citadelle.clients import engine, operator_lock, ssh, tunnel
+from citadelle.machines import survey
 from citadelle.model.located import Located, Machine
 from tests.machines._laboratory import Laboratory
 
-# More at a time than sshd lets anybody begin (MaxStartups 10) or have (MaxSessions 10).
+# More at a time than sshd lets anybody begin (MaxStartups 10) or have (MaxSessions 4).
 AT_ONCE = 24
 # A connection that dies unsaid (ServerAlive), then one that is not answered.
 NOTICED_SECONDS = 25
@@ -54,14 +55,18 @@ def test_one_connection(lab: Laboratory, machines: list[Machine]) -> None:
 
     with ThreadPoolExecutor(AT_ONCE) as pool:
         list(pool.map(ask, pending))
-    said = lab.hosts[machines[0].name].run("pgrep", "--count", "--full", "^sshd: root").stdout
+    said = (
+        lab.hosts[machines[0].name]
+        .run("pgrep", "--count", "--full", "^sshd-session: .*priv")
+        .stdout
+    )
 
     assert said.strip() == "1"
 
 
 def test_other_services(machines: list[Machine]) -> None:
     """The same connection leads to what the machine alone can reach."""
-    way = ssh.forwarded(machines[0], f"{machines[1].address}:22")
+    way = tunnel.path(machines[0], f"{machines[1].address}:22")
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(way))
         assert client.recv(8) == b"SSH-2.0-"
@@ -98,8 +103,7 @@ def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
         engine.docker("version", on=last)
     assert time.monotonic() - start < NOTICED_SECONDS
 
-    host.power_on()
-    host.start_engine()
+    host.boot()
 
     def refused() -> str | None:
         """A machine that was silent is not asked again at once."""
@@ -109,3 +113,21 @@ def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
             return str(error)
 
     wait_until(refused, f"{last.name} de retour", 2 * ssh.SILENT_SECONDS)
+
+
+def test_server_without_python(lab, machines):
+    """As earlier versions prepared them: sshd's forwarding serves, where it is allowed."""
+    machine, host = machines[-1], lab.hosts[machines[-1].name]
+    allowed = "/etc/ssh/sshd_config.d/00-forwarding.conf"
+    host.sh("mv /usr/bin/python3.13 /usr/bin/hidden")
+    try:
+        tunnel.close(machine)
+        assert "installe Python 3" in next(survey.problems(survey.look(machine)))
+
+        host.sh(f"printf 'DisableForwarding no\\nAllowTcpForwarding local\\n' > {allowed}")
+        host.sh("systemctl restart ssh")
+        tunnel.close(machine)
+        assert engine.docker("version", on=machine)
+    finally:
+        host.sh(f"mv /usr/bin/hidden /usr/bin/python3.13; rm -f {allowed}; systemctl restart ssh")
+        tunnel.close(machine)

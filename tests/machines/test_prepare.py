@@ -1,55 +1,62 @@
-"""What a machine lacks is said, then installed."""
-
-from __future__ import annotations
+"""What a machine lacks is said, then installed, whatever its sudo asks for."""
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import engine
+from citadelle.clients import engine, sudo, tunnel
 from citadelle.machines import prepare, survey
-from citadelle.model.located import Machine
-from tests.machines._laboratory import Laboratory
-
-# An account that may log in, in files of the machine's own.
-ACCOUNT = """
-cp /etc/passwd /etc/group /run
-echo dba:x:1500:1500::/:/bin/sh >> /run/passwd
-mount --bind /run/passwd /etc/passwd && mount --bind /run/group /etc/group
-"""
-# What `usermod -aG docker dba` does; a file that is mounted cannot be replaced.
-ADMIT = r"sed 's/^\(docker:.*:\).*/\1dba/' /etc/group > /run/new && cat /run/new > /etc/group"
+from tests.machines._server import ACCOUNT, PASSWORD
 
 
-def test_account_without_rights(lab: Laboratory, machines: list[Machine]) -> None:
+def test_account_without_rights(lab, machines):
     """Said by name; once it is in the group, the next look finds the engine."""
-    first = machines[0]
-    account = Machine(first.name, ssh=f"dba@{first.ssh}")
-    host = lab.hosts[first.name]
-    host.run("sh", "-c", ACCOUNT)
-    assert [p.partition(" :")[0] for p in survey.problems(survey.look(account))] == [
-        "« dba » n'a pas accès à Docker"
-    ]
+    first, host = machines[0], lab.hosts[machines[0].name]
+    host.sh(f"gpasswd --delete {ACCOUNT} docker")
+    tunnel.close(first)
+    said = [one.partition(" :")[0] for one in survey.problems(survey.look(first))]
+    host.sh(f"usermod -aG docker {ACCOUNT}")
 
-    host.run("sh", "-c", ADMIT)
-
-    assert [*survey.problems(survey.look(account))] == []
+    assert said == [f"« {ACCOUNT} » n'a pas accès à Docker"]
+    assert [*survey.problems(survey.look(first))] == []
 
 
-def test_stopped_engine(lab: Laboratory, machines: list[Machine]) -> None:
-    """Started, where it was stopped; the others have nothing to do."""
-    *others, last = machines
-    prepare.install(others, Steps())
-    lab.hosts[last.name].cut_power()
-    lab.hosts[last.name].power_on()
-    with pytest.raises(CitadelleError):
-        engine.docker("version", on=last)
-
+def test_stopped_engine(lab, machines):
+    """Started, where it was stopped; sudo's log does not get the password."""
+    machine, host = machines[2], lab.hosts[machines[2].name]
+    host.sh("systemctl stop docker docker.socket")
     plans = prepare.plans(machines)
-    assert [*plans] == [last]
-    assert "démarrage du démon" in plans[last]
+    assert [*plans] == [machine]
+    assert "démarrage du démon" in plans[machine]
 
-    prepare.install([last], Steps())
+    prepare.install(sudo.obtain(plans, lambda _: PASSWORD), Steps())
 
-    assert engine.docker("version", on=last)
-    assert prepare.plans(machines) == {}
+    assert engine.docker("version", on=machine)
+    journal = host.sh("journalctl --identifier=sudo")
+    assert (prepare.SCRIPT in journal, PASSWORD in journal) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("rule", "typed", "refusal"),
+    [
+        ("", "faux", "refuse ce mot de passe"),
+        ("", "", "demande un mot de passe"),
+        ("Defaults noexec", PASSWORD, f"Defaults:{ACCOUNT} !noexec"),
+        (f"Defaults noexec\nDefaults:{ACCOUNT} !noexec", PASSWORD, None),
+        (f"{ACCOUNT} ALL=(ALL) !ALL", PASSWORD, f"{ACCOUNT} ALL="),
+        (f"{ACCOUNT} ALL=(ALL) NOPASSWD: ALL", "", None),
+        ("Defaults !requiretty", PASSWORD, None),
+    ],
+)
+def test_sudo(lab, machines, rule, typed, refusal):
+    """It gives root, or the line to write is told."""
+    machine, host = machines[0], lab.hosts[machines[0].name]
+    host.sh(f"echo '{rule}' > /etc/sudoers.d/zz")
+    try:
+        if refusal:
+            with pytest.raises(CitadelleError, match=refusal):
+                sudo.obtain([machine], lambda _: typed)
+        else:
+            assert sudo.obtain([machine], lambda _: typed)[machine].run("id -un") == "root"
+    finally:
+        host.sh("rm /etc/sudoers.d/zz")

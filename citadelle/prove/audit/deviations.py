@@ -18,8 +18,6 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 
 FILE = ROOT / "config" / "audit" / "ecarts.yml"
-# The same file in a checkout; beside the installed package, the site's own.
-OWN = SITE / FILE.relative_to(ROOT)
 # What each entry holds, as its author writes it, and the type that YAML gives it.
 KEYS = {
     "controle": str,
@@ -28,7 +26,7 @@ KEYS = {
     "le": date,
     "revoir_avant": date,
 }
-OPTIONAL = {"selon_la_machine": bool}
+OPTIONAL = {"selon_la_machine": bool, "sur_une_machine": bool}
 
 
 @dataclass(frozen=True)
@@ -44,15 +42,18 @@ class Deviation:
     reviewed: date
     until: date
     varies: bool = False
+    one_machine: bool = False
 
     def covers(self, today: date) -> bool:
         """Tell whether the review still holds."""
         return self.reviewed <= today < self.until
 
 
-def accepted() -> dict[str, Deviation]:
+def accepted(folder: Path = SITE, *, several: bool = False) -> dict[str, Deviation]:
     """Return the project's deviations and the site's, which replace those of the same control."""
-    return load() | (load(OWN) if SITE != ROOT and OWN.exists() else {})
+    own = folder / FILE.relative_to(ROOT)
+    found = load() | (load(own) if folder != ROOT and own.exists() else {})
+    return {name: one for name, one in found.items() if not (several and one.one_machine)}
 
 
 def load(file: Path = FILE) -> dict[str, Deviation]:
@@ -101,6 +102,7 @@ def _deviation(entry: Mapping[str, Any]) -> Deviation:
         entry["le"],
         entry["revoir_avant"],
         entry.get("selon_la_machine", False),
+        entry.get("sur_une_machine", False),
     )
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
-from citadelle.prove.audit import versions
+from citadelle.prove.audit import encryption, versions
 from citadelle.prove.audit.control import Control, Finding
 from citadelle.prove.audit.patroni import curl
 from citadelle.prove.audit.poolers import WRONG_PASSWORD, login_command, refused, wrong_password
@@ -34,8 +34,7 @@ CIS = "CIS PostgreSQL 17 v1.1.0, "
 # Reads of keys beside a granted one, and a flood of slow handshakes (GHSA-xg4h-6gfc-h4m8,
 # GHSA-6vch-q96h-7gc3).
 ETCD_FIXED = (3, 5, 33)
-DATA, LOG = "/var/lib/citadelle", "/var/log/citadelle"
-ENCRYPTED = "CRYPT-"  # what device-mapper's uuid begins with under dm-crypt
+LOG = "/var/log/citadelle"
 
 
 def _collector(cluster: Cluster) -> Finding:
@@ -52,18 +51,6 @@ def _collector(cluster: Cluster) -> Finding:
             ["SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"], "", command
         )
     return judged(everywhere(cluster.pg, faults), "journaux reçus par le collecteur", command)
-
-
-def _at_rest(cluster: Cluster) -> Finding:
-    def faults(node: str) -> Iterator[str]:
-        device = inside(cluster, node, "stat", "--format=%Hd:%Ld", DATA).strip()
-        script = 'if [ -r "$1" ]; then cat "$1"; fi'
-        place = f"/sys/dev/block/{device}/dm/uuid"
-        if not inside(cluster, node, "sh", "-c", script, "sh", place).startswith(ENCRYPTED):
-            yield f"{DATA} : le périphérique {device} n'est pas un volume dm-crypt"
-
-    command = inside_command(cluster, cluster.pg[0], "stat", "--format=%Hd:%Ld", DATA)
-    return judged(everywhere(cluster.pg, faults), "données sur un volume dm-crypt", command)
 
 
 def _watchdog(cluster: Cluster) -> Finding:
@@ -175,7 +162,7 @@ def _channel_binding(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("LI-04", "Données chiffrées au repos", (), _at_rest),
+    Control("LI-04", "Données chiffrées au repos", (), encryption.at_rest),
     Control("LI-05", "Chien de garde", ("Manuel Patroni, Watchdog support",), _watchdog),
     Control("LI-07", "etcd sans faille connue", (), _etcd_version),
     Control("LI-08", "Jetons d'etcd signés", (), _tokens),

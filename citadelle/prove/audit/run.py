@@ -87,7 +87,8 @@ def run(cluster: Cluster) -> Report:
         CitadelleError: when the cluster does not run, or the deviations cannot be read.
     """
     containers.require_running(cluster)
-    deviations, now = reviewed.accepted(), datetime.now(UTC)
+    deviations = reviewed.accepted(cluster.home.path, several=cluster.topology.several)
+    now = datetime.now(UTC)
     cluster, steps = fresh(cluster), Steps()
     verdicts = _verdicts(cluster, deviations, now.date(), steps)
     with steps.step("Versions"):

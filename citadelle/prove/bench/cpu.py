@@ -5,17 +5,25 @@ The files are read on the host: asking inside a container (docker exec) would ad
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Mapping
-from pathlib import Path
+import shlex
+from collections.abc import Mapping, Sequence
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
+from citadelle.clients import engine, ssh
+from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 
-CGROUPS = Path("/sys/fs/cgroup")
-PROC = Path("/proc")
-USEC = re.compile(r"^usage_usec (\d+)$", re.MULTILINE)
+# Given a root and some processes, prints the time of each one's cgroup (µs): version 1, else 2.
+READ = r"""
+root=$1; shift
+for pid; do
+  groups=$root/proc/$pid/cgroup
+  old=$(sed -n 's/^[0-9]*:\([^:]*cpuacct[^:]*\):/\1/p' "$groups")
+  if [ -n "$old" ]; then sed 's/^/cpu /; s/$/e-3/' "$root/sys/fs/cgroup/$old/cpuacct.usage"
+  else sed -n 's/^usage_usec/cpu/p' "$root/sys/fs/cgroup$(sed -n 's/^0:://p' "$groups")/cpu.stat"
+  fi
+done 2>/dev/null || true
+"""
 # What the table shows, in the order of the path; containers without the cluster's name.
 CLIENT, PLAIN = "client", "HAProxy simple"
 
@@ -34,54 +42,16 @@ def components(topology: Topology, leader: str) -> dict[str, tuple[str, ...]]:
     }
 
 
-def accounts(topology: Topology, names: Iterable[str]) -> dict[str, Path]:
-    """Return the file that holds each container's account.
-
-    Raises:
-        CitadelleError: when the kernel does not show it, with the file that is missing.
-    """
-    found = engine.inspect("container", *(topology.container(name) for name in names))
-    if dead := [one["Name"].lstrip("/") for one in found if not one["State"]["Running"]]:
-        raise CitadelleError(f"Arrêtés : {', '.join(dead)}. La mesure demande un cluster entier.")
-    return {
-        topology.short(container["Name"]): _account(container["State"]["Pid"])
-        for container in found
-    }
-
-
-def _account(pid: int) -> Path:
-    path = find((PROC / str(pid) / "cgroup").read_text(), CGROUPS)
-    if path is None:
+def read(machine: Machine, pids: Sequence[int], root: str = "") -> list[float]:
+    """Return the time of these processes' containers since they started (µs)."""
+    said = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + READ)
+    found = [float(line[4:]) for line in said.splitlines() if line.startswith("cpu ")]
+    if len(found) != len(pids):
         raise CitadelleError(
-            f"Le temps processeur des conteneurs ne se lit pas dans {CGROUPS} (processus {pid}) : "
-            "lancez la mesure sur la machine qui porte le moteur."
+            f"{machine.name} : le temps processeur des conteneurs ne se lit pas dans /proc et "
+            "/sys/fs/cgroup (hidepid, ou un conteneur a redémarré). « invoke stress » s'en passe."
         )
-    return path
-
-
-def find(groups: str, root: Path) -> Path | None:
-    """Return the account of a process from its ``/proc/PID/cgroup``, version 2 or 1."""
-    for line in groups.splitlines():
-        _, controllers, place = line.split(":", 2)
-        inside = place.lstrip("/")
-        candidates = [root / inside / "cpu.stat"] if not controllers else []
-        if "cpuacct" in controllers.split(","):
-            candidates = [root / c / inside / "cpuacct.usage" for c in (controllers, "cpuacct")]
-        for candidate in candidates:
-            if candidate.is_file() and (candidate.name != "cpu.stat" or _usec(candidate)):
-                return candidate
-    return None
-
-
-def _usec(path: Path) -> re.Match[str] | None:
-    return USEC.search(path.read_text())
-
-
-def read(path: Path) -> float:
-    """Return the processor time of an account since its container started (µs)."""
-    text = path.read_text()
-    found = USEC.search(text)
-    return float(found[1]) if found else int(text) / 1000
+    return found
 
 
 class Meter:
@@ -89,11 +59,19 @@ class Meter:
 
     def __init__(self, topology: Topology, parts: Mapping[str, tuple[str, ...]]) -> None:
         self.parts = parts
-        self.files = accounts(topology, (name for names in parts.values() for name in names))
+        self.pids: dict[Machine, dict[str, int]] = {}
+        names = [name for some in parts.values() for name in some]
+        found = engine.inspect("container", *map(topology.container, names))
+        if dead := [one["Name"].lstrip("/") for one in found if not one["State"]["Running"]]:
+            raise CitadelleError(
+                f"Arrêtés : {', '.join(dead)}. La mesure demande un cluster entier."
+            )
+        for name, one in zip(names, found, strict=True):
+            self.pids.setdefault(topology.container(name).machine, {})[name] = one["State"]["Pid"]
 
     def read(self) -> dict[str, float]:
         """Return the time of each component (µs)."""
-        return {
-            part: sum(read(self.files[name]) for name in names)
-            for part, names in self.parts.items()
-        }
+        used: dict[str, float] = {}
+        for machine, pids in self.pids.items():
+            used |= zip(pids, read(machine, [*pids.values()]), strict=True)
+        return {part: sum(used[name] for name in names) for part, names in self.parts.items()}

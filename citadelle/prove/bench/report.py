@@ -87,5 +87,6 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     content["pooler"] = [asdict(row) for row in pooled]
     content["pooler_session"] = [asdict(row) for row in sessions]
     html = page(plan, found, topology, datetime.now(UTC), pooled + sessions)
-    pages.write(REPORTS, stem, html, content | result.as_json(found, measures))
-    console.print(f"Rapport : reports/{stem}.html")
+    path = pages.write(REPORTS, stem, html, content | result.as_json(found, measures))
+    path = pages.keep(path, stem) if topology.several else path
+    console.print(f"Rapport : reports/{path.name}")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import toolbox
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.prove.bench import cpu, measure, plan, stage
@@ -23,6 +24,7 @@ def usual(
         CitadelleError: when a number makes no sense, there is no primary, or a tool fails.
     """
     leader = _ready(cluster, clients, seconds, rounds)
+    cluster = toolbox.beside(cluster, leader)
     with stage.bare_haproxy(cluster, leader) as plain:
         asked = plan.usual(cluster.topology, leader, plain, (clients, seconds, rounds))
         parts = cpu.components(cluster.topology, leader) | {cpu.PLAIN: ("bench-haproxy",)}
@@ -32,6 +34,7 @@ def usual(
 def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
     """Measure the crowd behind the poolers against a few connections; see ``usual``."""
     leader = _ready(cluster, plan.FEW, seconds, rounds)
+    cluster = toolbox.beside(cluster, leader)
     crowd = plan.many(cluster.topology, leader, (seconds, rounds))
     return crowd, _run(cluster, crowd, cpu.components(cluster.topology, leader))
 

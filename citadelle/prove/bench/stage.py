@@ -5,14 +5,13 @@ Both containers end by themselves after ``LIFE_SECONDS``: even a killed command 
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from citadelle.base.progress import wait_until
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
-from citadelle.deploy import compose, images, render
+from citadelle.deploy import compose, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
 from citadelle.model.topology import Topology
@@ -23,6 +22,8 @@ LIFE_SECONDS = 4 * 3600
 START_SECONDS = 20.0
 # Filling pgbench's tables writes 75 MB, to two nodes.
 TABLES_SECONDS = 120
+EXISTING = """SELECT to_regclass('pgbench_' || name) AS found
+FROM unnest('{accounts,branches,history,tellers}'::text[]) AS name"""
 CONFIGURATION = "/tmp/haproxy.cfg"  # noqa: S108  # a tmpfs of this container
 
 
@@ -48,7 +49,16 @@ def client(cluster: Cluster) -> Iterator[Client]:
     compose.ensure(cluster)
     name = cluster.topology.container("bench")
     _remove(name)
-    options = ("run", "--detach", "--rm", "--no-deps", "--no-TTY", "--name", name, "tools")
+    options = (
+        "run",
+        "--detach",
+        "--rm",
+        "--no-deps",
+        "--no-TTY",
+        "--name",
+        name,
+        cluster.topology.service("tools"),
+    )
     line = compose.command(cluster, *options, "sleep", str(LIFE_SECONDS))
     engine.docker(*line)
     try:
@@ -73,8 +83,8 @@ def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
         engine.docker("exec", "--detach", name, "haproxy", "-db", "-f", CONFIGURATION)
         (found,) = engine.inspect("container", name)
         address = str(found["NetworkSettings"]["Networks"][f"{cluster.name}_front"]["IPAddress"])
-        door = (address, cluster.settings.haproxy_rw_port)
-        wait_until(lambda: _closed(door), "HAProxy simple", START_SECONDS)
+        door = f"TCP:{address}:{cluster.settings.haproxy_rw_port},retry=100,interval=0.1"
+        engine.execute(name, "socat", "-u", "/dev/null", door, seconds=START_SECONDS)
         yield address
     finally:
         _remove(name)
@@ -93,6 +103,11 @@ def configuration(topology: Topology, leader: str) -> str:
 @contextmanager
 def tables(client: Client, target: str) -> Iterator[None]:
     """Create pgbench's tables, and drop them whatever happens."""
+    if "pgbench_" in client.psql(target, EXISTING, TABLES_SECONDS):
+        raise CitadelleError(
+            "La base a déjà des tables pgbench_…, que la mesure effacerait : renommez-les, ou "
+            "supprimez-les si elles restent d'une mesure interrompue (« invoke psql »)."
+        )
     drop = ("--initialize", "--init-steps=d", target)
     client.pgbench("--initialize", f"--scale={SCALE}", target, seconds=TABLES_SECONDS)
     try:
@@ -105,18 +120,12 @@ def _confined(cluster: Cluster, name: str) -> Confined:
     """Return a container with no right at all, on the applications' network."""
     options = ["--detach", f"--name={name}", "--pids-limit=64", *labels(cluster)]
     options += [f"--tmpfs=/tmp:mode=0700,uid={UID[Role.HAPROXY]}"]
-    image = images.name(cluster.topology, "haproxy")
+    image = cluster.topology.there(compose.image(cluster, "haproxy"), "tools")
     return Confined(image, f"{cluster.name}_front", "haproxy", options=options)
 
 
-def _closed(door: tuple[str, int]) -> str | None:
-    try:
-        socket.create_connection(door, START_SECONDS).close()
-    except OSError as error:
-        return str(error)
-    return None
-
-
 def _remove(name: str) -> None:
-    if engine.docker("container", "ls", "--all", "--quiet", f"--filter=name=^{name}$").strip():
+    if engine.docker(
+        "container", "ls", "--all", "--quiet", f"--filter=name=^{name}$", on=engine.where(name)
+    ).strip():
         engine.docker("rm", "--force", name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
@@ -61,6 +62,8 @@ def play(
         if outcomes:
             report.show(outcomes)
             page = report.write(cluster.topology, outcomes)
+            if cluster.topology.several:
+                page = pages.keep(page, outcomes[0].fault.name)
             console.print(f"Rapport : {page.relative_to(SITE)}")
             _clear(cluster)
     return report.survived(outcomes)

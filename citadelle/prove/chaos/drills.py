@@ -103,6 +103,10 @@ def show(topology: Topology, fault: Fault, runs: int) -> None:
     console.print(f"{fault.title}. {fault.what}")
     if fault.name in where:
         console.print(f"  Conteneurs : {', '.join(where[fault.name])}")
+    if fault is SITE:
+        console.print(
+            "[yellow]⚠[/] Les dernières écritures de vos applications peuvent être perdues."
+        )
     console.print("  1. cluster sain exigé ; charge par le pooler et en direct, veilleur")
     console.print("  2. la panne, puis la remise en état, quoi qu'il arrive")
     console.print("  3. cluster sain de nouveau ; grand livre des écritures comparé au primaire")

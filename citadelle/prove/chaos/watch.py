@@ -17,7 +17,7 @@ from typing import Any
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import connect
+from citadelle.clients import connect, tunnel
 from citadelle.model.cluster import Cluster
 from citadelle.prove.chaos.judge import Answer, Judge, Sample
 from citadelle.prove.stress.session import Connection, patient
@@ -63,8 +63,9 @@ def places(cluster: Cluster) -> list[Place]:
     }
     found = []
     for node in cluster.pg:
-        address = {"host": node, "hostaddr": str(cluster.topology.address(node, "pg"))}
-        found.append(Place(node, {**common, **address, "port": cluster.settings.pg_port}))
+        address = cluster.topology.inside(node, "pg")
+        way = tunnel.libpq(address.machine, address, cluster.settings.pg_port)
+        found.append(Place(node, {**common, "host": node, **way}))
     for node in cluster.haproxy:
         point = cluster.topology.endpoint("rw", node)
         found.append(Place(node, {**common, "host": point.host, "port": point.port}, RENEW_SECONDS))

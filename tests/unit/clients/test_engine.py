@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, ssh
+from citadelle.clients import engine, tunnel
 from citadelle.model.located import HERE, Located, Machine
 
 SRV1, SRV2 = Machine("srv1", ssh="srv1"), Machine("srv2", ssh="srv2")
@@ -42,7 +42,7 @@ def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program.write_text(DOCKER)
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(ssh, "forwarded", lambda machine: Path("/s") / machine.name)
+    monkeypatch.setattr(tunnel, "path", lambda machine: Path("/s") / machine.name)
 
 
 def test_here() -> None:

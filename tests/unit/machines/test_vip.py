@@ -154,7 +154,7 @@ def test_one_holder_or_a_problem(holders, said):
 )
 def test_address_follows_keepalived(said, done):
     """The holder that hears a lesser rival says so, and still holds."""
-    holder.run = mock.Mock()
+    holder.run, holder.announce = mock.Mock(), mock.Mock()
     states, fifo = os.pipe()
 
     def endings():
@@ -164,7 +164,7 @@ def test_address_follows_keepalived(said, done):
         yield from (None, 0)
 
     os.write(fifo, b'INSTANCE "citadelle" MASTER 200\n')
-    holder.follow(mock.Mock(poll=endings().__next__), states, [], "table")
+    holder.follow(mock.Mock(poll=endings().__next__), states, ["eth0"], mock.MagicMock())
     os.close(states)
     os.close(fifo)
 

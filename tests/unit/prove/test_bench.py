@@ -10,6 +10,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.model import env
+from citadelle.model.located import HERE
 from citadelle.prove.bench import cpu, measure, plan, report, result
 from citadelle.prove.bench.result import Measure
 from tests.unit import factory
@@ -139,16 +140,18 @@ def test_account_is_found_in_either_version(
     tmp_path: Path, groups: str, place: str, text: str
 ) -> None:
     """Version 2 of cgroups counts microseconds, version 1 nanoseconds."""
-    path = account(tmp_path, place, text)
+    account(tmp_path, f"sys/fs/cgroup/{place}", text)
+    account(tmp_path, "proc/7/cgroup", groups)
 
-    assert cpu.find(groups, tmp_path) == path
-    assert cpu.read(path) == 1500.0
+    assert cpu.read(HERE, [7], str(tmp_path)) == [1500.0]
 
 
 @pytest.mark.parametrize("groups", [V2, V1, "", "0::/\n"])
-def test_missing_account_is_none(tmp_path: Path, groups: str) -> None:
+def test_missing_account_is_refused(tmp_path: Path, groups: str) -> None:
     """As with an engine on another machine."""
-    assert cpu.find(groups, tmp_path) is None
+    account(tmp_path, "proc/7/cgroup", groups)
+    with pytest.raises(CitadelleError, match="ne se lit pas"):
+        cpu.read(HERE, [7], str(tmp_path))
 
 
 def test_every_component_is_counted_once() -> None:

@@ -1,0 +1,126 @@
+"""A server's maintenance: out of service, rebooted, back in service."""
+
+from __future__ import annotations
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.commands.numbers import Whole
+from citadelle.commands.rolling import DRAIN, PATIENCE, patience
+from citadelle.commands.shared import alone, confirm, current_cluster, hidden, operator, warn
+
+AGAIN = "la même commande reprend, « invoke machines.resume » annule"
+SILENCE_HOURS = 4
+
+
+@task(
+    name="drain",
+    help={
+        "machine": "Machine de machines.yml.",
+        "plan": "Dire ce qui se passerait, sans rien changer.",
+        "hours": "Heures de silence pour ses alertes.",
+        **DRAIN,
+        **PATIENCE,
+    },
+)
+def machines_drain(
+    _c: Context,
+    machine: str,
+    plan: bool = False,
+    hours: int = Whole(SILENCE_HOURS),
+    drain: int = Whole(DRAIN_SECONDS),
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
+) -> None:
+    """Vider une machine pour sa maintenance, sans coupure.
+
+    Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
+    """
+    from citadelle.apply import maintenance, planning
+    from citadelle.apply.node_restart import Roll
+    from citadelle.observe import maintenance as record
+
+    with operator(AGAIN):
+        if hours < 0:
+            raise CitadelleError("--hours : un nombre d'heures, 0 ou plus.")
+        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        if plan:
+            planning.show(actions := maintenance.plan(work.cluster, machine))
+            console.print("Rien n'a été changé." if actions else "Rien à faire.")
+            return
+        with alone("machines.drain"):
+            known = record.read(work.cluster)
+            state = known if known and known.machine == machine else maintenance.begun(machine)
+            maintenance.drain(work, state, hours)
+        warn(work.notes)
+        console.print(f"{machine} peut s'arrêter. Ensuite : « invoke machines.resume ».")
+
+
+@task(name="resume", help={"machine": "Refuser si une autre machine est en maintenance."})
+def machines_resume(_c: Context, machine: str = "") -> None:
+    """Remettre en service la machine en maintenance.
+
+    Code 0 : le cluster est sain, la machine suivante peut être vidée.
+    """
+    from citadelle.apply import maintenance
+    from citadelle.apply.node_restart import Roll
+    from citadelle.observe import maintenance as record
+    from citadelle.observe import status
+
+    with operator("la même commande reprend"), alone("machines.resume"):
+        work = Roll(current_cluster())
+        if (state := record.read(work.cluster)) is None:
+            status.health(work.cluster).require()
+            console.print("Rien à faire : aucune machine n'est en maintenance.")
+            return
+        if machine not in ("", state.machine):
+            raise CitadelleError(f"Pas {machine} : {state}.")
+        maintenance.resume(work, state)
+        record.write(work.cluster, None)
+        warn([*work.notes, *(f"{name} n'a pas été redémarrée." for name in state.following)])
+        console.print(f"{state.machine} est en service.")
+
+
+@task(
+    name="reboot",
+    help={
+        "machine": "Une seule machine ; toutes sinon.",
+        "yes": "Ne pas demander de confirmation.",
+        "minutes": "Attente du retour de chaque machine.",
+        **DRAIN,
+        **PATIENCE,
+    },
+)
+def machines_reboot(
+    _c: Context,
+    machine: str = "",
+    yes: bool = False,
+    minutes: int = Whole(30),
+    drain: int = Whole(DRAIN_SECONDS),
+    wait: int = Whole(WAIT_SECONDS),
+    terminate_after: str = "",
+) -> None:
+    """Redémarrer les machines une à une, sans coupure.
+
+    Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
+    """
+    from citadelle.apply import reboot
+    from citadelle.apply.node_restart import Roll
+    from citadelle.clients import sudo
+
+    with operator(AGAIN):
+        if minutes < 1:
+            raise CitadelleError("--minutes : au moins 1.")
+        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        reboot.await_last(work, minutes)
+        machines = reboot.remaining(work.cluster, machine)
+        names = ", ".join(one.name for one in machines)
+        if not yes:
+            confirm(f"Redémarrer {names} ? Tapez « oui » : ", "oui", "Rien n'a été touché.")
+        roots = sudo.obtain(machines, hidden)
+        reboot.Reboot(work, roots, lambda: alone("machines.reboot"), minutes, SILENCE_HOURS).run()
+        warn(work.notes)
+        console.print(f"Redémarrées, et en service : {names}.")

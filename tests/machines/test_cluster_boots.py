@@ -1,0 +1,134 @@
+"""Servers drained, rebooted with or without notice, and all cut at once, while clients work."""
+
+import json
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import connect, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.observe import alerts
+from citadelle.prove.chaos import report, run
+from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
+from citadelle.prove.mixed import databases
+from tests import operator
+from tests.busy._operations import operation
+from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
+from tests.machines._server import PASSWORD
+
+SERVERS = ("srv1", "srv2", "srv3")
+
+
+@pytest.fixture(scope="module")
+def under_load(cluster):
+    """Do some work under the mixed workload: nothing is lost, and the cluster ends healthy."""
+    with databases.provisioned(Cluster.load(cluster.home)) as mixed:
+
+        def play(name, work):
+            fault = operation(name, lambda _: work(), deadline_seconds=REBUILD_SECONDS)
+            outcome = run.once(fault, Field(mixed.cluster), run.instruments(mixed.cluster, mixed))
+            report.show([outcome])
+            assert outcome.failures() == []
+            return outcome
+
+        yield play
+
+
+def synchronous(cluster):
+    """Return the standbys that commits wait for, as PostgreSQL says."""
+    asked = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
+    return postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), asked).split()
+
+
+def test_drained_machine_stays_out(lab, cluster):
+    """Through a reboot and `up`; the remote standby is synchronous meanwhile, and only then."""
+    primary(cluster, "pg1")
+    assert "site distant" in invoke(cluster, "machines.drain", "srv1", "--plan")
+    invoke(cluster, "machines.drain", "srv1")
+    assert synchronous(cluster) == ["pg3"]
+    assert "pg1" in alerts._amtool(cluster, "silence", "query")
+
+    lab.hosts["srv1"].reboot()
+    lab.hosts["srv2"].sh(f"docker stop {cluster.name}-pg2-log")
+    invoke(cluster, "up", "machines.drain", "srv1")
+    assert "pg2-log" in lab.hosts["srv2"].sh("docker ps")
+    assert lab.hosts["srv1"].sh("docker ps --quiet") == ""
+    assert (
+        json.loads(invoke(cluster, "status", "--json", code=1))["maintenance"]["machine"] == "srv1"
+    )
+    for refused in (("machines.drain", "srv2"), ("roll",), ("machines.reboot", "--yes")):
+        assert "srv1 est en maintenance" in invoke(cluster, *refused, code=2)
+    connect.write(cluster, "pooled")
+
+    invoke(cluster, "machines.resume", "srv1")
+
+    assert (synchronous(cluster), problems(cluster)) == (["pg1"], None)
+    assert not Patroni(cluster).state("pg3")["tags"]["sync_priority"]
+
+
+def test_unhealthy_cluster_is_not_drained(lab, cluster):
+    """Without etcd3, srv2 holds the quorum."""
+    lab.hosts["srv3"].sh(f"docker stop {cluster.name}-etcd3")
+    try:
+        assert "etcd3" in invoke(cluster, "machines.drain", "srv2", code=2)
+    finally:
+        lab.hosts["srv3"].sh(f"docker start {cluster.name}-etcd3")
+    wait_until(lambda: problems(cluster), "etcd3 de retour", BACK_SECONDS)
+
+
+def test_rolling_reboot(lab, cluster, under_load):
+    """Killed while its first machine reboots, it goes on: each boots once, with no error."""
+
+    def boots():
+        return [
+            (lab.hosts[name].state / "console.log").read_text().count("Welcome") for name in SERVERS
+        ]
+
+    def reboot():
+        task, typed = ("machines.reboot", "--yes"), f"{PASSWORD}\n"
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        variables = operator.environment(cluster.home, PYTHONUNBUFFERED="1")
+        with subprocess.Popen(operator.argv(*task), env=variables, text=True, **pipes) as first:
+            first.stdin.write(typed)
+            first.stdin.close()
+            operator.Started(first).until(" redémarre\n")
+            first.kill()
+        invoke(cluster, *task, stdin=typed)
+
+    before = boots()
+    outcome = under_load("machines.reboot", reboot)
+
+    assert boots() == [count + 1 for count in before]
+    assert outcome.pooled.errors == {}
+
+
+def test_unannounced_reboots(lab, cluster, under_load):
+    """Of each server in turn; every PostgreSQL is shut down cleanly."""
+
+    def reboots():
+        for name, node in zip(SERVERS, cluster.pg, strict=True):
+            host = lab.hosts[name]
+            since = host.sh("date +%s").strip()
+            host.reboot()
+            tools = replace(
+                run.instruments(cluster), problems=lambda: run.problems(cluster, reads=False)
+            )
+            run.await_health(tools, REBUILD_SECONDS, name)
+            log = host.sh(f"docker logs --since {since} {cluster.name}-{node}")
+            assert "cluster state: shut down" in log
+
+    under_load("reboot", reboots)
+
+
+def test_power_cut_of_all(lab, cluster, under_load):
+    """They come back without help."""
+
+    def cut():
+        for name in SERVERS:
+            lab.hosts[name].cut_power()
+        lab.boot(*SERVERS)
+
+    under_load("coupure", cut)

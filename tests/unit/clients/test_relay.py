@@ -1,0 +1,81 @@
+"""Both ends of the relay, with a shell in the place of SSH."""
+
+import random
+import socket
+import socketserver
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import relay, ssh, tunnel
+from citadelle.model.located import Machine
+
+BEYOND_WINDOW = 3 * relay.FRAME_BYTES * relay.WINDOW_FRAMES
+
+
+class Echo(socketserver.StreamRequestHandler):
+    """Answers once the client has closed its half, as `docker exec` with an input."""
+
+    def handle(self):
+        """Give it all back."""
+        self.wfile.write(self.rfile.read())
+
+
+@pytest.fixture
+def machine(request, monkeypatch):
+    """One whose shell says something first."""
+    monkeypatch.setattr(ssh, "line", lambda _, command: ["sh", "-c", f"printf motd\n{command}"])
+    monkeypatch.delattr(ssh, "forwarded")
+    return Machine(request.node.name, ssh="serveur")
+
+
+@pytest.fixture
+def target():
+    """Where `Echo` listens."""
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Echo) as server:
+        server.daemon_threads, server.handle_error = True, lambda *_: None
+        relay.spawn(server.serve_forever, 0.01)
+        yield "{}:{}".format(*server.server_address)
+        server.shutdown()
+
+
+def sent(machine, target, data):
+    """Return the answer to some bytes, unread."""
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(60)
+        client.connect(str(tunnel.path(machine, target)))
+        client.sendall(data)
+        client.shutdown(socket.SHUT_WR)
+        return client.makefile("rb")
+
+
+def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
+    """And no connection is left behind, be it abandoned."""
+
+    def echoed(size):
+        data = random.Random(size).randbytes(size)  # noqa: S311  # seeded
+        with sent(machine, target, data) as answer:
+            return answer.read() == data
+
+    with sent(machine, target, bytes(BEYOND_WINDOW)), ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(echoed, (0, 1, relay.FRAME_BYTES, 300_001, BEYOND_WINDOW)))
+
+    wait_until(lambda: str(left) if (left := tunnel._links[machine].channels) else None, "Fin", 60)
+
+
+def test_nobody_listens(machine, tmp_path):
+    """The client is closed, not left waiting."""
+    with sent(machine, str(tmp_path / "absent"), b"") as answer:
+        assert answer.read() == b""
+
+
+def test_session_is_opened_again(machine, target):
+    """After a reboot of the server."""
+    link = tunnel._link(machine)
+    link.sink.write(relay.HEADER.pack(relay.DATA, 0, 2**31))
+    link.sink.flush()
+    wait_until(lambda: "ouverte" if link.alive else None, "Session", 60, poll=0.01)
+
+    with sent(machine, target, b"encore") as answer:
+        assert answer.read() == b"encore"

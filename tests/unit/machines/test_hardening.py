@@ -1,0 +1,82 @@
+"""What test servers cannot have, for want of a kernel or a proxy of their own."""
+
+import hashlib
+import os
+import subprocess
+
+import pytest
+
+from citadelle.apply import maintenance_plan
+from citadelle.machines import hardening
+from citadelle.model import credentials, places
+from citadelle.model.topology import Topology
+from citadelle.prove.audit import deviations, encryption
+from tests.several import SEVERAL
+from tests.unit import factory
+
+
+@pytest.mark.parametrize(
+    ("facts", "said"),
+    [
+        ({"modules_disabled": ["1"], "unloaded": ["nft_ct"]}, "/etc/modules-load.d/"),
+        ({"absent": ["xt_addrtype"]}, "kernel-modules-extra"),
+        ({"banned": ["/etc/modprobe.d/c.conf:3:install overlay /bin/false"]}, "c.conf, ligne 3"),
+        ({"modules_disabled": ["0"], "unloaded": ["nft_ct"]}, None),
+        ({"modules_disabled": ["1"]}, None),
+    ],
+)
+def test_modules(facts, said):
+    """Refused only where one could not be loaded."""
+    assert [said in one for one in hardening.blocking(facts, {})] == [True] * bool(said)
+
+
+@pytest.mark.parametrize(
+    ("devices", "encrypted"),
+    [
+        ({".": "CRYPT-LUKS2-1"}, True),
+        ({".": "LVM-1", "slaves/a": "CRYPT-LUKS2-1", "slaves/b/slaves/c": "CRYPT-PLAIN-1"}, True),
+        ({".": "LVM-1", "slaves/a": "CRYPT-LUKS2-1", "slaves/b": ""}, False),
+        ({".": "CRYPT-INTEGRITY-1"}, False),
+        ({}, False),
+    ],
+)
+def test_encrypted_device(tmp_path, devices, encrypted):
+    """All that it lies on, in a tree laid out as sysfs."""
+    number = tmp_path.stat().st_dev
+    for place, uuid in devices.items():
+        folder = tmp_path / f"dev/block/{os.major(number)}:{os.minor(number)}" / place / "dm"
+        folder.mkdir(parents=True)
+        (folder / "uuid").write_text(uuid)
+
+    said = subprocess.check_output(["sh", "-c", encryption.IN_CLEAR, "sh", tmp_path, tmp_path])
+
+    assert (not said) == encrypted
+
+
+def test_disks_in_clear_are_accepted_on_one_machine_only():
+    """A site writes its own deviation for its servers."""
+    assert deviations.accepted().keys() - deviations.accepted(several=True).keys() == {"LI-04"}
+
+
+def test_digest_is_that_of_earlier_releases():
+    """They took it from hashlib, which has no scrypt in FIPS mode."""
+    s = factory.CLUSTER.settings
+    secret, salt = s.backup_key.reveal().encode(), s.cluster_name.encode()
+    former = hashlib.scrypt(secret, salt=salt, n=2**14, r=8, p=1, dklen=16)
+
+    assert credentials.digest(s, "BACKUP_KEY") == former.hex()
+
+
+@pytest.mark.parametrize(
+    ("removed", "said"),
+    [
+        ("etcd3: {}, ", ["etcd perdrait son quorum"]),
+        ("pgbouncer2: {}, ", ["elle porte le seul PgBouncer"]),
+        ("", []),
+    ],
+)
+def test_machine_that_cannot_be_drained(removed, said):
+    """What would go with it is named."""
+    topology = Topology(factory.CLUSTER.settings, places.parse(SEVERAL.replace(removed, "")))
+
+    assert [*maintenance_plan.refusals(topology, "srv1")] == said

@@ -34,7 +34,7 @@ from citadelle.apply.rollout import PENDING, Scope
 from citadelle.backup import backups
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations, declared
@@ -84,28 +84,13 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
         lifecycle.require_known(cluster.topology, scope.node)
     found = _plan(cluster, scope)
     if _in_maintenance(cluster, found):
-        return _around_maintenance(found)
+        return replace(found, actions=[*maintenance_plan.meanwhile(found.observed.health)])
     return _checked(cluster, found, scope, strays=strays)
 
 
 def _in_maintenance(cluster: Cluster, found: Plan) -> bool:
     """Tell whether some nodes must stay stopped; the loss of a site comes first."""
     return bool(found.observed.health.drained) and journal.load(cluster.home) is None
-
-
-def _around_maintenance(found: Plan) -> Plan:
-    """Return the starts of the other machines; CitadelleError for a change, which needs all."""
-    health, topology = found.observed.health, found.desired.topology
-    if found.changes:
-        raise CitadelleError(
-            f"{health.maintenance}. Tout autre changement attend ; rien n'a été touché."
-        )
-    others = dict.fromkeys(
-        topology.machine(n).name for n in topology.nodes if n not in health.drained
-    )
-    return replace(
-        found, actions=[a for name in others for a in maintenance_plan.resume(health, name)]
-    )
 
 
 def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Plan:
@@ -178,10 +163,19 @@ def run(
     approve(found)
     for action in found.actions:
         act(roll, [action])
-    seen = status.observe(roll.cluster)
     machine = roll.cluster.topology.machine(found.observed.health.drained[0]).name
-    if problems := maintenance_plan.problems_elsewhere(seen, machine):
-        raise CitadelleError(f"{seen.maintenance}. Ailleurs : {'; '.join(problems)}.")
+    wait_until(
+        lambda: (
+            "; ".join(maintenance_plan.problems_elsewhere(status.health(roll.cluster), machine))
+            or None
+        ),
+        f"Cluster sain sans {machine}",
+        HEALTH_SECONDS,
+        f"{found.observed.health.maintenance}.",
+    )
+    seen = status.observe(roll.cluster)
+    if planning.make(roll.cluster, scope, seen).changes:
+        raise CitadelleError(f"{seen.maintenance}. D'ici là, vos changements attendent.")
     roll.notes.append(f"{seen.maintenance}.")
     return seen
 

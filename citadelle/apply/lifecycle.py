@@ -37,7 +37,16 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
-from citadelle.observe import copying, diagnosis, journal, recovery, show, status, words
+from citadelle.observe import (
+    copying,
+    diagnosis,
+    journal,
+    maintenance,
+    recovery,
+    show,
+    status,
+    words,
+)
 from citadelle.observe.status import Status
 
 # Named deadlines, in seconds, for a machine of two slow cores.
@@ -277,6 +286,7 @@ def restart(cluster: Cluster, node: str) -> None:
     """Restart the containers of one node, its network excepted."""
     journal.refuse(cluster.home, f"Redémarrer {node}")
     require_known(cluster.topology, node)
+    maintenance.refuse(cluster, node)
     names = [
         name for name in cluster.topology.services(node) if name not in cluster.topology.holders
     ]

@@ -22,6 +22,7 @@ from citadelle.apply.actions import Action
 from citadelle.apply.node_restart import BACK_SECONDS, Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
+from citadelle.clients import engine, ssh
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
@@ -64,6 +65,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     if name in seen.silent:
         raise CitadelleError(seen.silent[name])
     actions = [*maintenance_plan.drain(seen, name)]
+    state = state if seen.drained else None
     # Without a synchronous standby, the plan's first action makes one.
     problems = [*seen.problems()] if not state else maintenance_plan.problems_elsewhere(seen, name)
     if problems := [one for one in problems if one != status.NO_STANDBY]:
@@ -101,9 +103,8 @@ def _undrained(cluster: Cluster, name: str) -> str | None:
     return "; ".join([*running, *maintenance_plan.problems_elsewhere(seen, name)]) or None
 
 
-def resume(roll: Roll, state: Maintenance) -> None:
-    """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
-    cluster, topology, name = roll.cluster, roll.cluster.topology, state.machine
+def _starts(cluster: Cluster, name: str) -> tuple[status.Status, list[Action]]:
+    """Return what is seen, and what starts a machine's nodes; CitadelleError if they must not."""
     journal.refuse(cluster.home, "Relancer une machine")
     if name in (seen := status.health(cluster)).silent:
         raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
@@ -111,9 +112,43 @@ def resume(roll: Roll, state: Maintenance) -> None:
     inspected = (seen.inspected[one] for action in actions for one in action.containers)
     if any(one["HostConfig"]["RestartPolicy"]["Name"] == "no" for one in inspected):
         raise CitadelleError(f"Un PRA interdit de relancer {name} : « invoke dr.failback ».")
+    for one in cluster.topology.machines:
+        if one.name == name and "stopping" in ssh.run(one, "systemctl is-system-running || true"):
+            raise CitadelleError(f"{name} est en train de s'arrêter : relancez à son retour.")
+    return seen, actions
+
+
+def recorded(cluster: Cluster, name: str) -> Maintenance | None:
+    """Return the record. If etcd has lost its quorum, start the machine at once, then raise."""
+    try:
+        return maintenance.read(cluster)
+    except CitadelleError as error:
+        if not name:
+            raise CitadelleError(
+                f"{error}\nNommez la machine : « invoke machines.resume NOM »."
+            ) from None
+    raise _start_at_once(cluster, _starts(cluster, machine(cluster, name).name)[1], name)
+
+
+def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
+    """Wait for no node, which may need what has failed elsewhere; return what to say."""
+    if names := [one for action in actions for one in action.containers]:
+        engine.docker("start", *map(cluster.topology.container, names))
+    return CitadelleError(
+        f"Les nœuds de {name} sont démarrés, mais le cluster a une autre panne : voir « invoke "
+        "status », puis relancez cette commande."
+    )
+
+
+def resume(roll: Roll, state: Maintenance) -> None:
+    """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
+    cluster, topology, name = roll.cluster, roll.cluster.topology, state.machine
+    seen, actions = _starts(cluster, name)
     maintenance.write(cluster, replace(state, resuming=True))
     if "absent" in (seen.containers[node] for node in maintenance.nodes_of(topology, name)):
         raise CitadelleError(f"{name} a perdu ses conteneurs : « invoke up », puis relancez.")
+    if not seen.leader:
+        raise _start_at_once(cluster, actions, name)
     for action in actions:
         executor.act(roll, [action])
     with roll.steps.step("Réplication synchrone habituelle"):

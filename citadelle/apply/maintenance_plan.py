@@ -83,6 +83,15 @@ def resume(seen: Status, machine: str) -> Iterator[Action]:
             yield Action(Kind.RESUME, target, f"arrêté sur {machine}", containers=left)
 
 
+def meanwhile(seen: Status) -> Iterator[Action]:
+    """Yield what mends the other machines during a maintenance; any change waits for its end."""
+    drained = seen.topology.machine(seen.drained[0])
+    for machine in seen.topology.machines:
+        yield from resume(seen, machine.name) if machine != drained else ()
+    if NO_STANDBY in seen.problems():
+        yield from (one for one in drain(seen, drained.name) if one.kind is Kind.SYNCHRONOUS)
+
+
 def _parts(
     topology: Topology, machine: str, order: tuple[str, ...]
 ) -> list[tuple[str, str, list[str]]]:

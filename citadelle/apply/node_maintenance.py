@@ -9,6 +9,7 @@ from citadelle.apply import etcd_leader, lifecycle, maintenance_plan, node_resta
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.drain import Wait
 from citadelle.apply.node_restart import BACK_SECONDS, Roll
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
 from citadelle.clients.etcd import Etcd
@@ -21,6 +22,8 @@ from citadelle.observe.maintenance import nodes_of
 KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
 # docker/overrides/promotion.py
 SYNC = "/run/patroni/sync"
+# A disk that waits for the network, or for its key.
+DISK_SECONDS = 600
 ADVICE = "Voir « invoke status »."
 
 
@@ -94,7 +97,7 @@ def _stop_balancer(roll: Roll, node: str) -> None:
 def _start(cluster: Cluster, action: Action) -> None:
     """Start its containers, the network first, and wait until it serves."""
     topology, node, patroni = cluster.topology, action.target, Patroni(cluster)
-    engine.docker("start", *map(topology.container, action.containers))
+    wait_until(lambda: _diskless(cluster, action.containers), node, DISK_SECONDS, poll=3)
     if node in cluster.pg:
 
         def missing() -> str | None:
@@ -110,6 +113,16 @@ def _start(cluster: Cluster, action: Action) -> None:
         wait_until(
             lambda: haproxy.unsettled(routing.routes(), patroni.leader() or ""), node, BACK_SECONDS
         )
+
+
+def _diskless(cluster: Cluster, names: Iterable[str]) -> str | None:
+    try:
+        engine.docker("start", *map(cluster.topology.container, names))
+    except CitadelleError as error:
+        if engine.NO_DISK not in str(error):
+            raise
+        return str(error)
+    return None
 
 
 def _unhealthy(cluster: Cluster, names: Iterable[str]) -> str | None:

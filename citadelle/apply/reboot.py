@@ -39,7 +39,8 @@ def remaining(cluster: Cluster, only: str = "") -> list[Machine]:
                 f"{machine.name} est ce poste : « invoke machines.drain {machine.name} », reboot, "
                 "« invoke machines.resume » ; pour les autres, --machine."
             )
-        if problems := " ; ".join(hardening.latent(survey.look(machine).facts)):
+        facts = survey.facts_of(machine)
+        if problems := " ; ".join((*hardening.latent(facts), *hardening.blocking(facts, {}))):
             raise CitadelleError(f"{machine.name} : {problems}. Rien n'a été touché.")
     return machines
 
@@ -83,7 +84,9 @@ def _first(machines: Sequence[Machine]) -> Maintenance | None:
     if not machines:
         return None
     first, *following = (machine.name for machine in machines)
-    return replace(maintenance.begun(first), boot=_boot(machines[0]), following=following)
+    return replace(
+        maintenance.begun(first), boot=_boot(machines[0]), following=following, resuming=True
+    )
 
 
 def _boot(machine: Machine) -> str:

@@ -30,6 +30,7 @@ LIST_SECONDS = 60.0
 ENDING_SECONDS = 20.0
 # As the local driver reports mount(2) of a directory that is not there.
 UNMOUNTED = re.compile(r"failed to mount local volume: mount (.+?):/.*no such file or directory")
+NO_DISK = "le disque n'est pas monté"
 
 Found = TypeVar("Found")
 
@@ -101,7 +102,7 @@ def docker(
         said = result.stdout + (result.stderr or b"")
         tail = "\n".join(said.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
         if disk := unmounted(tail):
-            tail = f"{disk} : le disque n'est pas monté (docs/disques.md)."
+            tail = f"{disk} : {NO_DISK} (docs/disques.md)."
         raise CitadelleError(f"docker {' '.join(argv[:2])} a échoué : {tail}")
     return result.stdout.decode(errors="replace")
 

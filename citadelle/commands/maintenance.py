@@ -59,7 +59,7 @@ def machines_drain(
         console.print(f"{machine} peut s'arrêter. Ensuite : « invoke machines.resume ».")
 
 
-@task(name="resume", help={"machine": "Refuser si une autre machine est en maintenance."})
+@task(name="resume", help={"machine": "La machine ; nécessaire si etcd a perdu son quorum."})
 def machines_resume(_c: Context, machine: str = "") -> None:
     """Remettre en service la machine en maintenance.
 
@@ -72,7 +72,7 @@ def machines_resume(_c: Context, machine: str = "") -> None:
 
     with operator("la même commande reprend"), alone("machines.resume"):
         work = Roll(current_cluster())
-        if (state := record.read(work.cluster)) is None:
+        if (state := maintenance.recorded(work.cluster, machine)) is None:
             status.health(work.cluster).require()
             console.print("Rien à faire : aucune machine n'est en maintenance.")
             return

@@ -46,11 +46,12 @@ def rotate(
     from citadelle.apply import rotation
     from citadelle.apply.node_restart import Roll
     from citadelle.apply.rotation import OUTSIDE
-    from citadelle.observe import journal
+    from citadelle.observe import journal, maintenance
 
     with operator("la même commande reprend où elle en était"), alone("rotate"):
         cluster = current_cluster()
         journal.refuse(cluster.home, "Remplacer des secrets")
+        maintenance.refuse(cluster)
         planes = _planes(authority)
         work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
         if all:

@@ -95,6 +95,10 @@ def show(found: dict[Machine, Fitness]) -> Table:
             grid.add_row(machine.name, f"[red]✘[/] {plain(problem)}")
         if not fitness.problems and fitness.seen:
             grid.add_row(machine.name, f"[green]✔[/] {_ready(fitness.seen)}")
+        if fitness.seen and (unread := ", ".join(fitness.seen.facts.get("unread", ()))):
+            grid.add_row(
+                machine.name, f"[yellow]⚠[/] illisible, donc pas vérifié : {plain(unread)}"
+            )
         if not fitness.mtu_tried:
             grid.add_row(machine.name, "[yellow]⚠[/] MTU non essayée : ping n'y passe pas")
     return grid

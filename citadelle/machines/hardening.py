@@ -21,13 +21,15 @@ folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
   done; echo /etc/sysctl.conf; }} | while read -r file; do
   grep -sHnE '^\s*-?net.ipv4.(ip_forward|conf.all.forwarding)\s*=' "$file" | sed 's/^/sysctl=/'
 done
+find /etc/sysctl.conf /etc/sysctl.d /etc/modprobe.d ! -readable -printf 'unread=%p\n' 2>/dev/null
 sed 's/^/modules_disabled=/' /proc/sys/kernel/modules_disabled 2>/dev/null
 kernel=/lib/modules/$(uname -r)
 [ ! -r "$kernel/modules.dep" ] || for module in {MODULES}; do
+  case $module$kernel in xt_MASQUERADE*/4.*) module=ipt_MASQUERADE ;; esac
+  grep -sHnE "^\s*install\s+$module\s+\S*(false|true)" /etc/modprobe.d/* | sed 's/^/banned=/'
   [ -d /sys/module/$module ] || grep -qs "/$module.ko" "$kernel/modules.builtin" && continue
   echo "unloaded=$module"
   modinfo $module >/dev/null 2>&1 || echo "absent=$module"
-  grep -sHnE "^\s*install\s+$module\s+\S*(false|true)" /etc/modprobe.d/* | sed 's/^/banned=/'
 done
 if [ -d /run/systemd/system ]; then for unit in docker citadelle-noeuds citadelle-reseau; do
   systemctl -q is-enabled $unit 2>/dev/null && systemctl -q is-active $unit || echo "unit=$unit"

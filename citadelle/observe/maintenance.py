@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import etcd
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -23,7 +24,7 @@ class Maintenance:
     machine: str
     who: str
     since: str
-    # Its nodes may start again.
+    # Its nodes may run: it is not drained yet, or no longer.
     resuming: bool = False
     boot: str = ""
     following: Sequence[str] = ()
@@ -56,6 +57,17 @@ def read(cluster: Cluster) -> Maintenance | None:
         raise CitadelleError(
             f"{KEY} illisible : supprimez cette clé (« invoke etcdctl »)."
         ) from None
+
+
+def refuse(cluster: Cluster, node: str = "") -> None:
+    """Raise CitadelleError when a command would start a drained node: this one, or any."""
+    try:
+        state = read(cluster)
+    except CitadelleError:  # a repair may be what etcd needs
+        return
+    drained = [one for one in state.nodes(cluster.topology) if node in ("", one)] if state else []
+    if drained and not containers.silent(cluster, drained):
+        raise CitadelleError(f"{state}. Rien n'a été touché.")
 
 
 def write(cluster: Cluster, state: Maintenance | None) -> None:

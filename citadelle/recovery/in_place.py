@@ -20,7 +20,7 @@ from citadelle.databases import accounts, collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import journal
+from citadelle.observe import journal, maintenance
 from citadelle.recovery import dropped, target
 from citadelle.recovery.copies import Copy, FailedError, Request
 from citadelle.recovery.target import Plan
@@ -71,6 +71,7 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
     """
     backups.require(cluster.topology)
     journal.refuse(cluster.home, "Restaurer")
+    maintenance.refuse(cluster)
     copy = copy_of(cluster)
     preflight.check(cluster)
     if request.export:

@@ -13,7 +13,7 @@ from citadelle.clients import dcs, engine, pgbackrest, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.observe import copying, journal, words
+from citadelle.observe import copying, journal, maintenance, words
 from citadelle.recovery import etcd_repair
 
 STOP_SECONDS, LOOK_SECONDS = 60, 5
@@ -33,6 +33,7 @@ def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps
     """Rebuild it; CitadelleError, with its data whole, unless the others have all of them."""
     lifecycle.require_known(cluster.topology, node)
     journal.refuse(cluster.home, f"Refaire {node}")
+    maintenance.refuse(cluster, node)
     if node in cluster.etcd:
         _member(cluster, node, confirmed, steps)
     elif node in cluster.pg:

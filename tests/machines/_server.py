@@ -78,6 +78,8 @@ fi
 cd "$state"
 mkdir -p work root docker disks
 mount -t overlay overlay -o "lowerdir=$system,upperdir=$state/upper,workdir=$state/work" root
+# A dedicated disk, which outlives a reboot.
+mount -t tmpfs -o mode=0755 disk disks
 libraries=$(echo "$system"/usr/lib/*-linux-gnu)
 echo ready
 exec >> console.log 2>&1 < /dev/null

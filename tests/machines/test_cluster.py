@@ -89,7 +89,7 @@ def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
         )
         with psycopg.connect(place, password=password.reveal()) as copy:
             assert copy.execute("SELECT numero FROM lits").fetchone() == (1,)
-    invoke(cluster, "restore", "--aside", *wanted, "--table", "public.lits")
+    invoke(cluster, "restore.drop", "restore", "--aside", *wanted, "--table", "public.lits")
     in_place.run(cluster, Request(), lambda _: None, Steps())
 
     with connect.connection(cluster, "rw") as connection:

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from citadelle.apply import lifecycle
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
+from citadelle.observe.status import NO_STANDBY
 from citadelle.prove.chaos import report, run
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from citadelle.prove.mixed import databases
@@ -53,13 +55,22 @@ def test_drained_machine_stays_out(lab, cluster):
 
     lab.hosts["srv1"].reboot()
     lab.hosts["srv2"].sh(f"docker stop {cluster.name}-pg2-log")
-    invoke(cluster, "up", "machines.drain", "srv1")
+    lab.hosts["srv3"].sh(f"docker stop {cluster.name}-pg3")
+    wait_until(lambda: None if NO_STANDBY in problems(cluster) else "pg3", "Départ", BACK_SECONDS)
+    invoke(cluster, "up")
+    assert synchronous(cluster) == ["pg3"]
+    invoke(cluster, "machines.drain", "srv1")
     assert "pg2-log" in lab.hosts["srv2"].sh("docker ps")
     assert lab.hosts["srv1"].sh("docker ps --quiet") == ""
     assert (
         json.loads(invoke(cluster, "status", "--json", code=1))["maintenance"]["machine"] == "srv1"
     )
-    for refused in (("machines.drain", "srv2"), ("roll",), ("machines.reboot", "--yes")):
+    for refused in (
+        ("machines.drain", "srv2"),
+        ("roll",),
+        ("node.rebuild", "pg1"),
+        ("machines.reboot", "--yes"),
+    ):
         assert "srv1 est en maintenance" in invoke(cluster, *refused, code=2)
     connect.write(cluster, "pooled")
 
@@ -77,6 +88,20 @@ def test_unhealthy_cluster_is_not_drained(lab, cluster):
     finally:
         lab.hosts["srv3"].sh(f"docker start {cluster.name}-etcd3")
     wait_until(lambda: problems(cluster), "etcd3 de retour", BACK_SECONDS)
+
+
+def test_second_machine_dies_during_a_maintenance(lab, cluster):
+    """The drained one gives etcd its quorum back."""
+    primary(cluster, "pg1")
+    invoke(cluster, "machines.drain", "srv2")
+    lab.hosts["srv3"].cut_power()
+    try:
+        assert "sont démarrés" in invoke(cluster, "machines.resume", "srv2", code=2)
+        lifecycle.wait_primary(cluster)
+    finally:
+        lab.boot("srv3")
+    wait_until(lambda: problems(cluster), "srv3 de retour", BACK_SECONDS)
+    invoke(cluster, "machines.resume")
 
 
 def test_rolling_reboot(lab, cluster, under_load):

@@ -40,6 +40,7 @@ def healed(cluster, host):
         "systemctl stop firewalld; systemctl restart nftables",
         "systemctl stop nftables; systemctl start firewalld",
         "systemctl restart docker",
+        "systemctl kill --signal=KILL --kill-whom=main docker",
     ],
 )
 def test_heals_on_the_machine(lab, cluster, command):
@@ -56,7 +57,7 @@ def test_bridge_is_in_nobodys_networks(lab, cluster):
     role = f"interne: {{databases: {{{base}: read-write}}, networks: [10.0.0.0/8]}}"
     cluster.home.databases.write_text(f"roles:\n  {role}\n")
     invoke(cluster, "up")
-    postgres.run_sql(cluster.topology, "pg1", "ALTER ROLE interne PASSWORD 'un-mot-de-passe'")
+    postgres.run_sql(cluster.topology, "pg1", "ALTER ROLE interne LOGIN PASSWORD 'un-mot-de-passe'")
     rule = f"PREROUTING -t nat -s {OPERATOR} -j ACCEPT"
     host.sh(f"iptables -I {rule}; firewall-cmd --zone=trusted --add-source={OPERATOR}")
     try:
@@ -74,6 +75,7 @@ def test_late_disk(lab, cluster):
     """The node waits for it, however long; what the operator had stopped stays stopped."""
     host, before = lab.hosts["srv2"], cluster.home.machines.read_text()
     mount, running = "mount --bind /var/lib/disks /srv/pg", "docker ps --format '{{.Names}}'"
+    host.reboot()
     host.sh(f"mkdir -p /srv/pg; {mount}")
     invoke(
         described(cluster, before.replace("priority: 90", "priority: 90, disks: {data: /srv/pg}")),

@@ -11,6 +11,9 @@ databases:
     encoding: UTF8
     # Ordre de tri, fixé à la création : une langue, C ou C.UTF-8 ; sinon APP_LOCALE (.env).
     locale: fr-FR
+    # À sa place, le tri de la libc d'un ancien serveur (en_US.UTF-8) ; et ses classes de lettres, si elles diffèrent.
+    lc_collate:
+    lc_ctype:
     # Créées dans « public », avec leurs dépendances ; « nom: schéma » en choisit un autre.
     extensions: [vector, earthdistance, pg_trgm: recherche]
     # Réglages de PostgreSQL pour les sessions de cette base.
@@ -47,13 +50,15 @@ databases:
 roles:
   # Un groupe commence par « + » : il ne se connecte pas, ses membres ont ses droits et ses réseaux.
   +medecins:
-    # Un profil par base, tables à venir comprises : owner, read-write ou read-only.
+    # Un profil par base, tables à venir comprises : owner, read-write, read-only, ou connect (vos GRANT font le reste).
     databases: {DPI-Prod: read-write}
     # D'où l'on se connecte ; sinon, de partout.
     networks: [10.20.0.0/16]
   marie.dupont:
     # Les groupes dont ce rôle est membre.
     groups: [medecins]
+    # Réglages de ses sessions, qui l'emportent sur ceux de la base ; sur un groupe, valent pour ses membres.
+    settings: {timezone: Europe/Paris}
     # Connexions simultanées, au plus.
     connection_limit: 5
     # Dernier jour où le mot de passe est accepté, à l'heure de TIME_ZONE.

@@ -4,6 +4,7 @@ from invoke.collection import Collection
 
 from citadelle.commands import (
     airgap,
+    aliases,
     authority,
     backups,
     certificates,
@@ -13,6 +14,7 @@ from citadelle.commands import (
     diagnostic,
     disks,
     dr,
+    inventory,
     logs,
     machines,
     maintenance,
@@ -80,9 +82,11 @@ GROUPS = {
         *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
         *(databases.db_slot, people.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
+        *(inventory.db_list, inventory.db_show, inventory.db_dump),
     ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),
 }
 for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
+aliases.add(namespace)

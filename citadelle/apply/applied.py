@@ -13,7 +13,7 @@ import hmac
 import json
 import socket
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -24,6 +24,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import etcd, etcd_users
+from citadelle.clients.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
 from citadelle.model import env_file
@@ -84,6 +85,8 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     chosen = (one for one in settings.declared.databases if one.session_state)
     found |= {f"base {one.name}, session_state": one.session_state for one in chosen}
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
+    tuned = (one for one in settings.declared.roles if one.settings)
+    found |= {f"rôle {one.name}, settings": _declared(one.settings) for one in tuned}
     names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
     paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))
     authorities = (path.read_bytes() for path in paths)
@@ -136,6 +139,8 @@ def record(cluster: Cluster, only: str = "") -> None:
     before, now = read(cluster), inputs(cluster)
     if problem := conflict(cluster, before):
         raise CitadelleError(problem)
+    if before and not only:
+        refuse_unlimited(cluster, before)
     environment = compose.wanted(cluster)
     if only and before:
         now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
@@ -148,6 +153,23 @@ def record(cluster: Cluster, only: str = "") -> None:
         reloaded = before.reloaded if before else {}
         _write(cluster, Record(now, history[-HISTORY:], reloaded, environment))
     _remember(cluster.home, _identity(now))
+
+
+def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
+    """Raise CitadelleError for a role's empty limit, unless the cluster has that role already.
+
+    Earlier releases took it for no limit. Of a cluster that is stopped, `record` judges.
+    """
+    if not (found := [*cluster.settings.declared.unlimited()]):
+        return
+    if known is None and cluster.home.applied.is_file() and owned(cluster, "volume"):
+        with suppress(CitadelleError):
+            known = read(cluster)
+        if known is None:
+            return
+    before = known.inputs if known else {}
+    if new := [why for role, why in found if before.get(f"rôle {role.name}") != _declared(role)]:
+        raise CitadelleError("\n".join(new))
 
 
 def _entry(changed: Sequence[Change]) -> dict[str, Any]:

@@ -83,6 +83,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     if scope.node:
         lifecycle.require_known(cluster.topology, scope.node)
     found = _plan(cluster, scope)
+    applied.refuse_unlimited(cluster, found.observed.record)
     if _in_maintenance(cluster, found):
         return replace(found, actions=[*maintenance_plan.meanwhile(found.observed.health)])
     return _checked(cluster, found, scope, strays=strays)

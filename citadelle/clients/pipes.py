@@ -15,6 +15,7 @@ from citadelle.clients import engine
 Feed = Callable[[IO[bytes]], None]
 # Of a message, which may quote a whole row.
 WIDTH = 300
+BUFFER = 2**16
 
 
 @contextmanager
@@ -29,7 +30,7 @@ def through(
         CitadelleError: when it fails, with its last messages; else what ``feed`` raised.
     """
     pipe, said = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
-    process = subprocess.Popen(engine.command(*argv), stdin=pipe, stdout=pipe, stderr=pipe)
+    process = subprocess.Popen(engine.command(*argv), BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
     entry, output, messages = process.stdin, process.stdout, process.stderr
     assert entry and output and messages  # noqa: S101, PT018  # asked for above
 

@@ -11,13 +11,34 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import alone, current_cluster, moment, operator, warn
-from citadelle.model.planning import BACKUP_TYPES
+from citadelle.commands.shared import (
+    JSON,
+    alone,
+    current_cluster,
+    moment,
+    operator,
+    warn,
+    write_json,
+)
+from citadelle.model.planning import BACKUP_TYPES, TYPES
+from citadelle.model.spelling import folded
 
 if TYPE_CHECKING:
     from citadelle.backup import repository
     from citadelle.model.cluster import Cluster
 
+LISTED = (
+    "label",
+    "kind",
+    "start",
+    "stop",
+    "size",
+    "stored",
+    "version",
+    "error",
+    "damage",
+    "abandoned",
+)
 GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
 
 
@@ -37,6 +58,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
     with operator(GOES_ON), alone("backup"):
         cluster = current_cluster()
         backups.require(cluster.topology)
+        kind = next((k for k, v in BACKUP_TYPES.items() if v == TYPES.get(folded(kind))), kind)
         if kind not in BACKUP_TYPES:
             raise CitadelleError(f"Sorte inconnue : {kind} (connues : {', '.join(BACKUP_TYPES)}).")
         with Steps().step(f"Sauvegarde {kind}") as tell:
@@ -46,8 +68,8 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
         _judge([*backups.damaged_nodes(cluster.topology, found), *flawed])
 
 
-@task(name="list")
-def backup_list(_c: Context) -> None:
+@task(name="list", help=JSON)
+def backup_list(_c: Context, json: bool = False) -> None:
     """Montrer les sauvegardes et ce qui peut être restauré."""
     from citadelle.backup import backups, drilled, mirror, repository
     from citadelle.clients import pgbackrest
@@ -58,6 +80,13 @@ def backup_list(_c: Context) -> None:
         backups.require(cluster.topology)
         leader = Patroni(cluster).leader()
         found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
+        if json:
+            if found is None:
+                raise CitadelleError("Le dépôt ne répond pas : voir « invoke status ».")
+            rows = [{key: getattr(one, key) for key in LISTED} for one in found.backups]
+            problems = [*_problems(cluster, found)]
+            write_json({"backups": rows, "problems": problems, **(repository.as_json(found) or {})})
+            return
         if found is not None:
             console.print(backups.listed(found, cluster.settings))
         untried = list(drilled.warnings(found))

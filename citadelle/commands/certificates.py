@@ -13,12 +13,14 @@ from citadelle.base.progress import console
 from citadelle.base.workspace import home
 from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import (
+    JSON,
     alone,
     complete_env,
     create_env,
     current_cluster,
     operator,
     warn,
+    write_json,
 )
 
 
@@ -84,15 +86,18 @@ def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
         )
 
 
-@task(name="list", help={"detail": "Aussi les usages et l'empreinte."})
-def certs_list(_c: Context, detail: bool = False) -> None:
+@task(name="list", help={"detail": "Aussi les usages et l'empreinte.", **JSON})
+def certs_list(_c: Context, detail: bool = False, json: bool = False) -> None:
     """Montrer chaque certificat : plan, noms, fin."""
     from citadelle import pki
     from citadelle.observe import show
 
     with operator():
-        cluster = current_cluster()
-        console.print(show.certificates(pki.rows(cluster), detail=detail))
+        rows = pki.rows(current_cluster())
+        if json:
+            write_json({"certificates": [vars(row) for row in rows]})
+        else:
+            console.print(show.certificates(rows, detail=detail))
 
 
 @task(name="check", help={"days": "Signaler ce qui expire dans ce nombre de jours."})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +18,7 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
+    JSON,
     alone,
     complete_env,
     confirm,
@@ -26,6 +26,7 @@ from citadelle.commands.shared import (
     current_cluster,
     operator,
     warn,
+    write_json,
 )
 
 if TYPE_CHECKING:
@@ -154,8 +155,8 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             raise Exit("", code=1)
 
 
-@task
-def doctor(_c: Context) -> None:
+@task(help=JSON)
+def doctor(_c: Context, json: bool = False) -> None:
     """Dire quoi faire ensuite, le plus urgent d'abord, et pourquoi.
 
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
@@ -175,14 +176,20 @@ def doctor(_c: Context) -> None:
         except CitadelleError as error:
             raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
         unkept = kept_images.warnings(cluster) if cluster.topology.backup else ()
-        doctor_.show([*found, *(doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept)])
+        found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
+        if json:
+            write_json(
+                {"advice": [vars(one) | {"urgency": one.urgency.name.lower()} for one in found]}
+            )
+        else:
+            doctor_.show(found)
 
 
 def _print_status(seen: status.Status, *, as_json: bool) -> None:
     from citadelle.observe import show
 
     if as_json:
-        sys.stdout.write(json.dumps(seen.as_json(), ensure_ascii=False, indent=2) + "\n")
+        write_json(seen.as_json())
         return
     console.print(show.cluster(seen))
     warn(seen.warnings())
@@ -234,8 +241,10 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})
 def render(_c: Context, node: str = "", file: str = "") -> None:
     """Montrer ce qu'un conteneur lira, secrets masqués."""
+    from citadelle.apply import applied
     from citadelle.observe import show
 
     with operator():
         cluster = current_cluster()
+        applied.refuse_unlimited(cluster)
         sys.stdout.write(show.rendered(cluster, node, file))

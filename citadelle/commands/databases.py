@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import alone, current_cluster, hidden, operator
+from citadelle.commands.shared import alone, current_cluster, hidden, operator, warn
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
         "extension": "Une extension à y créer ; se répète.",
         "pool_mode": "Par PgBouncer : transaction, ou session.",
         "pool_size": "Connexions réservées sur chaque PgBouncer ; sinon, selon la demande.",
+        "lc_collate": "Au lieu de --locale, le tri de la libc d'un ancien serveur : en_US.UTF-8…",
     },
 )
 def db_add(  # its options
@@ -40,6 +40,7 @@ def db_add(  # its options
     extension: list[str] | None = None,
     pool_mode: str = "",
     pool_size: str = "",
+    lc_collate: str = "",
 ) -> None:
     """Ajouter une base et son rôle à databases.yml, et les créer sans rien redémarrer.
 
@@ -52,7 +53,7 @@ def db_add(  # its options
     with operator("la même commande reprend où elle en était"), alone("db.add"):
         wanted = [word for words in extension or () for word in variables.listed(words)]
         keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
-        keys |= {"pool_mode": pool_mode, "pool_size": pool_size}
+        keys |= {"pool_mode": pool_mode, "pool_size": pool_size, "lc_collate": lc_collate}
         cluster = declare(current_cluster(), name := named(name), keys)
         role = cluster.settings.databases[name]
         if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), role):
@@ -250,7 +251,7 @@ def db_import(
     Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import imports
+    from citadelle.databases import comparison, imports
 
     with operator("une copie commencée continue, et la même commande la suit"):
         cluster = current_cluster()
@@ -267,7 +268,7 @@ def db_import(
                     "« invoke up »."
                 )
             password = hidden(f"Mot de passe de « {imports.THERE} », là-bas : ")
-            found.begin(source or name, password)
+            found.begin(source or name, password, warn)
         if abandon:
             found.leave()
             console.print(f"« {name} » ne suit plus l'autre serveur ; ses tables restent.")
@@ -276,6 +277,7 @@ def db_import(
         with steps.step(f"Copie de « {name} »") as tell:
             found.follow(tell)
         if not finish:
+            console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
             console.print(
                 "Chaque écriture suit désormais. Le moment venu : arrêtez l'application, puis "
                 f"« invoke db.import {name} --finish ».",
@@ -283,7 +285,8 @@ def db_import(
             )
             return
         with steps.step("Dernières écritures et séquences") as tell:
-            found.finish(tell)
+            differences = found.finish(tell)
+        console.print(plain(comparison.verdict(differences)), soft_wrap=True)
         console.print(f"« {name} » est ici : son application peut y écrire.")
 
 
@@ -292,34 +295,27 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
 
     ``suffix`` chooses among the poolers' entries for the database.
     """
-    from citadelle import pki
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import accounts
-    from citadelle.model import env, quoting
+    from citadelle.databases import accounts, listing
+    from citadelle.model import env
 
     password, s = env.draw(), cluster.settings
     accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
-    tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"
-
-    def address(service: str, database: str) -> str:
-        points = (point for point in cluster.topology.endpoints if point.service == service)
-        hosts = ",".join(f"{point.host}:{point.port}" for point in points)
-        return f"postgresql://{quote(role, safe='')}@{hosts}/{quote(database, safe='')}?{tls}"
-
+    urls = {way: one["url"] for way, one in listing.addresses(cluster, name, role).items()}
     lines = [
         f"Base : {name}, utilisateur : {role}",
         f"Mot de passe, montré cette seule fois : {password}",
     ]
-    own = address("pooled", quoting.entry(name, suffix))
+    own = urls[f"pooled{suffix}"]
     if s.catalog.database(name).pool_mode == "session":
         lines += [own]
     else:
         where = ", sur les réplicas" if suffix else ""
         lines += [
-            address("pooled", quoting.entry(name, "_session")),
+            urls["session"],
             f"En mode transaction{where}, si le logiciel s'y prête (docs/applications.md) :",
             own,
         ]
     if s.pooling != "strict":
-        lines += ["Sans PgBouncer :", address("ro" if suffix else "rw", name)]
+        lines += ["Sans PgBouncer :", urls["ro" if suffix else "rw"]]
     console.print(plain("\n".join(lines)), soft_wrap=True, highlight=False)

@@ -59,6 +59,8 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
         "from_": "Dossier d'« invoke backup.export », à lire au lieu du dépôt.",
         "base": "Cette base seule revient ; avec --aside, celle à lire, ou celle de --table.",
         "timeline": "Timeline à suivre, au lieu de celle du cluster.",
+        "yes": "Avec --base : ne pas demander de confirmation.",
+        "confirm": "Sans --base : le nom du cluster, au lieu de la confirmation.",
     },
 )
 def restore(
@@ -69,6 +71,8 @@ def restore(
     from_: str = "",
     base: str = "",
     timeline: int = Whole(0),
+    yes: bool = False,
+    confirm: str = "",
 ) -> None:
     """Revenir à un moment passé : à côté du cluster, à sa place, ou pour une seule base.
 
@@ -92,20 +96,26 @@ def restore(
                 "reviendrait en arrière. Rien n'a été touché."
             )
         cluster = current_cluster()
-        database = _declared(cluster, base)
+        # A script whose --base is empty must not restore everything.
+        if (yes and not (base or aside)) or confirm not in ("", base or cluster.name):
+            raise CitadelleError(
+                f"Pour un script : --base NOM --yes, ou --confirm {cluster.name} pour tout le "
+                "cluster. Rien n'a été touché."
+            )
+        database, agreed = _declared(cluster, base), yes or bool(confirm)
         request = replace(_request(cluster, to, from_), timeline=timeline)
         if table:
             _table(cluster, request, database, table)
         elif aside:
             _aside(cluster, request, database, named=bool(base))
         elif base:
-            confirmed = partial(_confirm_base, database)
+            confirmed = partial(_confirm_base, database, agreed=agreed)
             one_database.run(cluster, replace(request, base=database), confirmed, Steps())
             _tell_kept(one_database.of(cluster, database))
             aside_.drop(cluster)
         else:
             steps = Steps()
-            in_place.run(cluster, request, lambda text: _confirm(cluster, text), steps)
+            in_place.run(cluster, request, partial(_confirm, cluster, agreed=agreed), steps)
             lifecycle.report(cluster, steps)
 
 
@@ -199,7 +209,7 @@ def _tell_cost(slots: list[str]) -> None:
         )
 
 
-def _confirm_base(name: str, to: str, slots: list[str]) -> None:
+def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False) -> None:
     _say(
         f"La base « {name} » revient au {to}. Ce qui y a été écrit depuis la quitte, jusqu'aux "
         "écritures faites pendant cette commande ; si elle existe, elle reste sous un autre nom."
@@ -207,7 +217,8 @@ def _confirm_base(name: str, to: str, slots: list[str]) -> None:
     _tell_cost(slots)
     # Not the whole cluster's sentence: a script whose --base is empty is refused.
     sentence = f"ramener {name} au {to}"
-    confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
+    if not agreed:
+        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
 
 
 def _tell_kept(swap: Swap) -> None:
@@ -229,28 +240,37 @@ def _tell_kept(swap: Swap) -> None:
         )
 
 
-@task(name="back", positional=["kept"], help={"kept": "L'état gardé : NOM_avant_DATE_HEURE."})
-def restore_back(_c: Context, kept: str) -> None:
+@task(
+    name="back",
+    positional=["kept"],
+    help={
+        "kept": "L'état gardé : NOM_avant_DATE_HEURE.",
+        "yes": "Ne pas demander de confirmation.",
+    },
+)
+def restore_back(_c: Context, kept: str, yes: bool = False) -> None:
     """Rendre à une base l'état qu'« invoke restore --base » a gardé, en gardant l'actuel."""
     from citadelle.recovery import one_database
 
     def confirmed(name: str, slots: list[str]) -> None:
         _say(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
         _tell_cost(slots)
-        confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
+        if not yes:
+            confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
 
     with operator("la même commande reprend"), alone("restore.back"):
         _tell_kept(one_database.back(current_cluster(), kept, confirmed))
 
 
-def _confirm(cluster: Cluster, to: str) -> None:
+def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
     """Say what is given up, and have the operator type it."""
     console.print(
         f"Toutes les données de « {cluster.name} » reviennent au {to}. Ce qui a été écrit depuis "
         "quitte le cluster, et reste de côté jusqu'à « invoke restore.forget »."
     )
     sentence = f"revenir au {to}"
-    confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
+    if not agreed:
+        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
 
 
 @task(name="cancel")

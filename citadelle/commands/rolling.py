@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from json import dumps
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -15,7 +14,7 @@ from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
+from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn, write_json
 
 if TYPE_CHECKING:
     from citadelle.apply.planning import Plan
@@ -59,7 +58,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         actions, lost = found.actions, found.observed.lost
         if json:
             outage = any(action.outage for action in actions)
-            _write({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
+            write_json({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
             return
         later = [*service.unfinished(cluster.home)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
@@ -78,7 +77,7 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
 
     entries = record.history if (record := applied.read(cluster)) else []
     if as_json:
-        _write({"history": entries})
+        write_json({"history": entries})
         return
     for entry in entries:
         console.print(plain(f"{applied.shown(entry)}, {entry['who']}"))
@@ -86,10 +85,6 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
             console.print(plain(f"  {line}"), soft_wrap=True)
     if not entries:
         console.print("Rien n'est encore inscrit : « invoke up » commence l'historique.")
-
-
-def _write(content: object) -> None:
-    sys.stdout.write(dumps(content, ensure_ascii=False, indent=2) + "\n")
 
 
 @task(

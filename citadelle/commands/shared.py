@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import getpass
+import json
 import sys
 from collections.abc import Iterable, Iterator
 from datetime import datetime
@@ -27,6 +28,8 @@ FAULTS = (
     "ici, lancez « invoke drill.node », drill.remote ou drill.site, ou coupez le courant ou le "
     "réseau d'une machine pendant un « invoke stress »."
 )
+
+JSON = {"json": "Écrire en JSON (interface stable)."}
 
 # What the system says most often; the rest stays in its own words.
 SYSTEM = {
@@ -155,6 +158,12 @@ def warn(warnings: Iterable[str]) -> None:
     """Tell what will need somebody; nothing stops for it."""
     for warning in warnings:
         console.print(f"[yellow]⚠[/] {plain(warning)}")
+
+
+def write_json(content: object) -> None:
+    """Print it for programs; moments are in ISO 8601."""
+    text = json.dumps(content, ensure_ascii=False, indent=2, default=datetime.isoformat)
+    sys.stdout.write(f"{text}\n")
 
 
 def confirm(question: str, expected: str, refusal: str) -> None:

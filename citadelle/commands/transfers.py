@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,11 +20,15 @@ from citadelle.commands.shared import alone, confirm, current_cluster, operator,
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
-    from citadelle.databases.filling import Outcome
+    from citadelle.databases.filling import Lines, Outcome, Tell
     from citadelle.model.catalog import Database
     from citadelle.model.cluster import Cluster
 
 AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
+SCRIPT = (
+    "Ce fichier est un script SQL, pas un pg_dump : rien ne dit s'il est entier. --script le joue "
+    "sous le rôle de la base."
+)
 
 
 @task(
@@ -31,44 +36,97 @@ AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
     positional=["file"],
     auto_shortflags=False,
     help={
-        "file": "Ce qu'a écrit pg_dump : custom, directory, tar, SQL, ou SQL gzippé.",
+        "file": "Ce qu'a écrit pg_dump ou pg_dumpall : custom, directory, tar, SQL, ou SQL gzippé.",
         "base": "Une nouvelle base, ou une base vide ; sinon le nom que dit le dump, ou le sien.",
         "owner": "Le rôle d'une nouvelle base ; sinon, un rôle de son nom.",
+        "script": "Un script SQL, à jouer tel quel sous le rôle de la base.",
+        "source": "D'un pg_dumpall, ne prendre que cette base, sans les comptes.",
+        "yes": "D'un pg_dumpall, charger sans confirmation les bases qui peuvent l'être.",
     },
 )
-def db_load(_c: Context, file: str, base: str = "", owner: str = "") -> None:
+def db_load(
+    _c: Context,
+    file: str,
+    base: str = "",
+    owner: str = "",
+    script: bool = False,
+    source: str = "",
+    yes: bool = False,
+) -> None:
     """Charger un pg_dump dans une nouvelle base, avec ses extensions et ses rôles.
 
     Tout ou rien. Exemple : invoke db.load dpi.dump --base dpi
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import dump_files, dump_text, loading, unfinished
-    from citadelle.databases.dump_survey import Survey
+    from citadelle.commands import dumpall
+    from citadelle.databases import dump_files, dumpall_text
+    from citadelle.databases.dump_files import Kind
 
     with operator(AGAIN), alone("db.load"):
         dump_files.require(path := Path(file).expanduser())
-        cluster, steps = current_cluster(), Steps()
-        topology, leader = cluster.topology, Patroni(cluster).require_leader()
-        keys: dict[str, object] = {"owner": named(owner) if owner else ""}
+        kind, cluster = dump_files.kind(path, script=script), current_cluster()
+        if (kind is Kind.SCRIPT) != script:
+            raise CitadelleError("Ce fichier est un dump : ôtez --script." if script else SCRIPT)
+        if (whole := kind is Kind.DUMPALL and not source) and (base or owner):
+            raise CitadelleError(
+                "C'est un pg_dumpall : ôtez --base et --owner, ou ajoutez --source NOM."
+            )
+        if source and kind is not Kind.DUMPALL:
+            raise CitadelleError(
+                "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
+            )
+        if page := dump_files.console(path):
+            warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
+        lines = partial(dump_files.lines, cluster.topology, Patroni(cluster).require_leader(), path)
         # Another file under the same name is another command.
-        command = json.dumps(["load", str(path.resolve()), path.stat().st_mtime_ns, owner])
-        # Before a long reading.
-        if base and not unfinished.find(topology, leader, named(base), command):
-            _target(cluster, leader, named(base), keys)
-        with (
-            steps.step("Lecture du dump") as tell,
-            closing(dump_files.lines(topology, leader, path, tell)) as sql,
-        ):
-            survey = Survey.of(dump_text.read(sql))
-        name = named(base or survey.name or path.resolve().name.partition(".")[0])
-        if new := name not in cluster.settings.databases:
-            keys |= loading.declaration(name, survey)
-        if not (outcome := _resumed(cluster, leader, name, command)):
-            target = _target(cluster, leader, name, keys)
-            with steps.step(f"Chargement de « {plain(name)} »") as tell:
-                sql = dump_files.lines(topology, leader, path, tell)
-                outcome = loading.load(topology, leader, target, survey, sql, tell, command=command)
-        _serve(cluster, name, keys if new else {}, outcome)
+        identity = ["load", str(path.resolve()), path.stat().st_mtime_ns, owner]
+        command = json.dumps(identity + ([source] if source else []))
+        if whole:
+            dumpall.Load(cluster, lines, command).run(yes=yes)
+            return
+        chosen = dumpall_text.one_database(lines, source) if source else lines
+        _load(
+            cluster,
+            chosen,
+            command,
+            (base, source or path.resolve().name.partition(".")[0]),
+            owner,
+            script=script,
+        )
+
+
+def _load(
+    cluster: Cluster,
+    lines: Callable[[Tell], Lines],
+    command: str,
+    names: tuple[str, str],
+    owner: str,
+    *,
+    script: bool,
+) -> None:
+    """Load one database, under the first name; else under its own, or else the second."""
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import loading, unfinished
+    from citadelle.databases.dump_survey import Survey
+    from citadelle.databases.filling import Filling
+
+    topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
+    keys: dict[str, object] = {"owner": named(owner) if owner else ""}
+    # Before a long reading.
+    if (base := names[0]) and not unfinished.find(topology, leader, named(base), command):
+        _target(cluster, leader, named(base), keys)
+    with steps.step("Lecture du dump") as tell, closing(lines(tell)) as sql:
+        survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
+    name = named(base or survey.name or names[1])
+    if new := name not in cluster.settings.databases:
+        keys |= loading.declaration(name, survey)
+    if not (outcome := _resumed(cluster, leader, name, command)):
+        target = _target(cluster, leader, name, keys)
+        warn(() if script else loading.announced(topology, leader, target, survey))
+        with steps.step(f"Chargement de « {plain(name)} »") as tell:
+            work = Filling(topology, leader, target, survey, command=command, script=script)
+            outcome = loading.load(work, lines(tell), tell)
+    _serve(cluster, name, keys if new else {}, outcome)
 
 
 @task(
@@ -83,7 +141,8 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared, transfer
-    from citadelle.model.catalog import Database, Profile
+    from citadelle.databases.source import Source
+    from citadelle.model.catalog import SHARED, Database
     from citadelle.model.quoting import suffixed
     from citadelle.model.rules_catalog import SYSTEM_DATABASES
     from citadelle.model.variables import READER, SECOND
@@ -101,9 +160,13 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
         target = _target(cluster, leader, name, keys := _like(one))
-        theirs = [*map(one.holder, Profile), *(suffixed(one.owner, e) for e in (SECOND, READER))]
+        theirs = [
+            one.owner,
+            *map(one.holder, SHARED),
+            *(suffixed(one.owner, e) for e in (SECOND, READER)),
+        ]
         with Steps().step(f"Copie de « {plain(source)} »") as tell:
-            origin = transfer.Source.node(cluster.topology, leader, source)
+            origin = Source.node(cluster.topology, leader, source)
             outcome = transfer.copy(
                 cluster, origin, target, tell, apart_from=theirs, command=command
             )
@@ -120,7 +183,7 @@ def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome 
     said = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
     console.print(plain(said), soft_wrap=True)
     loader.clear(cluster.topology, leader)
-    return Outcome(found["relations"], found["rows"], tuple(found["notes"]))
+    return Outcome(**found)
 
 
 def _like(one: Database) -> dict[str, object]:
@@ -130,6 +193,8 @@ def _like(one: Database) -> dict[str, object]:
     return {
         "encoding": one.encoding,
         "locale": one.locale,
+        "lc_collate": one.lc_collate,
+        "lc_ctype": one.lc_ctype,
         "extensions": {extension.name: extension.schema or None for extension in one.extensions},
         "settings": dict(one.settings),
         "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
@@ -196,9 +261,7 @@ def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Out
             f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
         ) from None
     one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
-    rows = f" ; lignes copiées : {count(outcome.rows)}" if outcome.rows else ""  # not by INSERT
-    held = f"Tables, vues et séquences : {count(outcome.relations)}{rows}"
-    console.print(plain(f"« {one.name} » est prête. {held}."), soft_wrap=True)
+    console.print(plain(outcome.shown(one.name)), soft_wrap=True)
     if accounts.may_enter(cluster.topology, leader, one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:

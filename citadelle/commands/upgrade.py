@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
 
 
-def _confirm(cluster: Cluster, *, back: bool) -> None:
+def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
     """Say what is lost, and have the operator type it; an interrupted way back was confirmed."""
     from citadelle.observe import major
     from citadelle.observe.major import Stage
@@ -36,7 +36,8 @@ def _confirm(cluster: Cluster, *, back: bool) -> None:
         sentence = f"garder {change.to}"
         said = f"Plus de retour possible à PostgreSQL {change.before}, quitté il y a {since}."
     console.print(said)
-    confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
+    if not yes:
+        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
 
 
 @task(
@@ -46,10 +47,16 @@ def _confirm(cluster: Cluster, *, back: bool) -> None:
         "rehearse": "Sur une copie de la dernière sauvegarde : durées, index, erreurs.",
         "keep": "Garder la nouvelle version : supprimer les données d'avant, après confirmation.",
         "back": "Revenir aux données d'avant, après confirmation.",
+        "yes": "Ne pas demander de confirmation.",
     },
 )
 def upgrade(
-    _c: Context, to: str = "", rehearse: bool = False, keep: bool = False, back: bool = False
+    _c: Context,
+    to: str = "",
+    rehearse: bool = False,
+    keep: bool = False,
+    back: bool = False,
+    yes: bool = False,
 ) -> None:
     """Changer de version majeure de PostgreSQL, sans erreur pour les clients du pooler.
 
@@ -70,10 +77,10 @@ def upgrade(
         elif to:
             upgrade_.run(cluster, to, steps)
         elif back:
-            _confirm(cluster, back=True)
+            _confirm(cluster, back=True, yes=yes)
             upgrade_.back(cluster, steps)
         else:
-            _confirm(cluster, back=False)
+            _confirm(cluster, back=False, yes=yes)
             change = upgrade_.keep(cluster)
             console.print(f"{change.kept} : données de PostgreSQL {change.before} supprimées.")
         if (to and not rehearse) or back:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import json
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from psycopg import pq
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, state
+from citadelle.databases import declared, role_settings, state
 from citadelle.deploy import render
 from citadelle.model.quoting import identifier, literal, suffixed
 from citadelle.model.settings import Settings
@@ -115,7 +116,7 @@ def make_second(topology: Topology, leader: str, role: str) -> str:
     rights = (
         f"GRANT {identifier(role)} TO {second}; ALTER ROLE {second} SET role = {literal(role)};"
     )
-    run_sql(topology, leader, _made(name) + rights)
+    run_sql(topology, leader, _made(name) + rights + _same_settings(topology, leader, role, name))
     return name
 
 
@@ -134,8 +135,23 @@ def make_reader(topology: Topology, leader: str, database: str) -> str:
             "(ALTER ROLE … RENAME TO …)."
         )
     run_sql(topology, leader, f"{_made(name)}COMMENT ON ROLE {identifier(name)} IS '{READS}';")
+    run_sql(topology, leader, _same_settings(topology, leader, owner, name))
     run_sql(topology, leader, declared.rights(owner, name, writes=False), database=database)
     return name
+
+
+def _same_settings(topology: Topology, leader: str, owner: str, account: str) -> str:
+    """Return SQL that gives an account those of the owner's settings that it has no value for."""
+
+    def of(role: str) -> dict[str | None, dict[str, str]]:
+        rows = json.loads(run_sql(topology, leader, role_settings.OF_ROLE.format(literal(role))))
+        return {base: role_settings.parsed(setconfig) for base, setconfig in rows}
+
+    own = of(account)
+    return "".join(
+        role_settings.given(account, base, found | own.get(base, {}))
+        for base, found in of(owner).items()
+    )
 
 
 def _made(role: str) -> str:

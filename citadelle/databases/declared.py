@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import extensions, slots, state
+from citadelle.databases import extensions, role_settings, slots, state
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
+from citadelle.model import locales
 from citadelle.model.catalog import (
     DBA,
     DBA_POWERS,
@@ -19,12 +20,20 @@ from citadelle.model.catalog import (
     Extension,
     Pairs,
     Profile,
+    Role,
     Slot,
     refusal,
 )
-from citadelle.model.quoting import LISTS, identifier, literal, unlisted
+from citadelle.model.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+
+TRIED = "DATABASE template1"
+# For a cluster that is older than the image's locales: its template0 has none of them.
+COLLATIONS = """
+SELECT pg_import_system_collations('pg_catalog')
+WHERE NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'fr_FR.utf8');
+"""
 
 
 def look(topology: Topology, leader: str) -> State:
@@ -49,8 +58,16 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
             for e in one.extensions
             if e.name not in known
         ]
-    for one in databases:
-        if trial := _trial(one, new=one.name not in found.databases):
+    trials: dict[Database | Role, str] = {
+        **{one: _trial(one, new=one.name not in found.databases) for one in databases},
+        **{
+            r: _settings(TRIED, r.settings, ())
+            for r in s.catalog.roles
+            if (ROLE, r.name) in changed
+        },
+    }
+    for one, trial in trials.items():
+        if trial:
             try:
                 run_sql(topology, leader, f"BEGIN;\n{trial}ROLLBACK;")
             except CitadelleError as error:
@@ -60,14 +77,14 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
 
 
 def _trial(one: Database, *, new: bool) -> str:
-    sql = _settings("template1", one.settings, ())
+    sql = _settings(TRIED, one.settings, ())
     if new and one.locale not in ("", "C", "C.UTF-8"):
         sql += "SET LOCAL icu_validation_level = error; CREATE SCHEMA IF NOT EXISTS citadelle;\n"
         sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
     return sql
 
 
-def _refused(one: Database, error: CitadelleError) -> str:
+def _refused(one: Database | Role, error: CitadelleError) -> str:
     reason = str(error).partition("ERROR:")[2].partition("CONTEXT:")[0] or str(error)
     return refusal(one.line, f"PostgreSQL refuse « {one.name} » : {' '.join(reason.split())}")
 
@@ -95,7 +112,8 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
             _database(topology, leader, one, before, new=one.name not in found.databases)
         except CitadelleError as error:
             problems.append(_refused(one, error))
-    run("".join(_others(differences.values(), record=not problems)))
+    settings = (_role_settings(s, one, found.roles) for one in differences.values())
+    run("".join((*settings, *_others(differences.values(), record=not problems))))
     for one in s.catalog.databases if found.logical and not problems else ():
         for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
             tell(f"slot {slot.name}")
@@ -128,12 +146,14 @@ def creation(s: Settings, one: Database) -> str:
     encoding = one.encoding or "UTF8"
     locale = one.locale or s.app_locale
     if locale == "C" or encoding == "SQL_ASCII" or (locale == "C.UTF-8" and encoding != "UTF8"):
-        order = "LOCALE_PROVIDER libc LOCALE 'C'"
+        order, letters = "libc", "C"
     elif locale == "C.UTF-8":
-        order = "LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'"
+        order, letters = "builtin BUILTIN_LOCALE 'C.UTF-8'", locale
     else:
-        letters = "" if encoding == "UTF8" else " LOCALE 'C'"
-        order = f"LOCALE_PROVIDER icu ICU_LOCALE '{locale}'{letters}"
+        order, letters = f"icu ICU_LOCALE '{locale}'", locales.letters(encoding)
+    collate = one.lc_collate or letters
+    order = f"LOCALE_PROVIDER {'libc' if one.lc_collate else order} LC_COLLATE '{collate}'"
+    order += f" LC_CTYPE '{one.lc_ctype or collate}'"
     name = identifier(one.name)
     return (
         f"CREATE DATABASE {name} TEMPLATE template0 ENCODING '{encoding}' {order};\n"
@@ -148,10 +168,11 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
         sql = creation(s, one) + _recorded(key, {"owner": one.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     former = [name for name, _ in before.get("settings", ())]
-    settings = _settings(one.name, one.settings, former)
+    settings = _settings(f"DATABASE {identifier(one.name)}", one.settings, former)
     sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
     for profile in state.profiles(s, one):
-        sql += rights(one.owner, one.holder(profile), writes=profile is Profile.WRITE)
+        sql += granted(one.owner, one.holder(profile), profile)
+    sql += COLLATIONS if new else ""
     if DBA in state.holders(s, one):
         sql += render.template("postgresql/dba.sql.j2", d=one)
     oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
@@ -186,13 +207,27 @@ def rights(owner: str, role: str, *, writes: bool) -> str:
     return render.template("postgresql/droits.sql.j2", owner=owner, role=role, writes=writes)
 
 
-def _settings(database: str, settings: Pairs, former: Iterable[str]) -> str:
-    order = f"ALTER DATABASE {identifier(database)}"
-    sql = "".join(f"{order} RESET {identifier(name)};\n" for name in former)
-    for name, value in settings:
-        items = unlisted(value) if name in LISTS else [value]
-        sql += f"{order} SET {identifier(name)} = {', '.join(map(literal, items))};\n"
-    return sql
+def granted(owner: str, role: str, profile: Profile) -> str:
+    """Return SQL that gives a role a profile's rights in the current database."""
+    if profile is not Profile.CONNECT:
+        return rights(owner, role, writes=profile is Profile.WRITE)
+    order = "'GRANT CONNECT, TEMPORARY ON DATABASE %I TO %I'"
+    return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n"
+
+
+def _settings(whose: str, settings: Pairs, former: Iterable[str]) -> str:
+    sql = "".join(f"ALTER {whose} RESET {identifier(name)};\n" for name in former)
+    return sql + "".join(f"ALTER {whose} {role_settings.assignment(*one)}" for one in settings)
+
+
+def _role_settings(s: Settings, one: Difference, there: Collection[str]) -> str:
+    """Return SQL that sets them, for an owner's other accounts too."""
+    role, former = one.key[1], [name for name, _ in one.before.get("settings", ())]
+    accounts = {role, *(name for name in s.catalog.accounts(Role(role)) if name in there)}
+    orders = (
+        _settings(f"ROLE {identifier(n)}", one.now.get("settings", ()), former) for n in accounts
+    )
+    return f"BEGIN;\n{''.join(orders)}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
 
 
 def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:

@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, loader, slots
 from citadelle.databases.state import DATABASE, ROLE, SLOT
-from citadelle.model.catalog import Database, Profile
+from citadelle.model.catalog import SHARED, Database, Profile
 from citadelle.model.quoting import identifier, literal, suffixed
 from citadelle.model.topology import Topology
 from citadelle.model.variables import READER, SECOND
@@ -85,7 +85,7 @@ def look(topology: Topology, leader: str, name: str) -> Doomed:
     own = [slot for slot, one in found.slots.items() if one["database"] == name]
     known = {*filter(None, owners)}
     # The former state of a database has the profiles of another name.
-    holders = {*there["holders"], *map(Database(name).holder, (Profile.READ, Profile.WRITE))}
+    holders = {*there["holders"], *map(Database(name).holder, SHARED)}
     return Doomed(name, there["size"], there["sessions"], own, known, holders, applied, bool(noted))
 
 

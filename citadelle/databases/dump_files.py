@@ -10,17 +10,21 @@ import time
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
+from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import jobs, pipes
-from citadelle.databases import loader
+from citadelle.databases import dump_charset, dump_text, dumpall_text, loader
 from citadelle.databases.filling import Lines, Tell
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
+HEAD_LINES = 100
 RESTORE = "exec pg_restore --create --file=-"
 # A directory is first copied beside pg_restore, into a volume that goes with its container.
 UNPACKED = f"tar --extract --directory=/tmp && {RESTORE} /tmp"
@@ -57,18 +61,52 @@ def require(path: Path) -> None:
         raise CitadelleError(f"{path} n'est ni un fichier, ni le dossier d'un pg_dump.")
 
 
+class Kind(Enum):
+    """What wrote a file."""
+
+    DUMP = auto()
+    DUMPALL = auto()
+    SCRIPT = auto()
+
+
+def kind(path: Path, *, script: bool = False) -> Kind:
+    """Return it; with ``script``, SQL that goes on after a whole pg_dump is one."""
+    if path.is_dir():
+        return Kind.DUMP
+    with _opened(path) as file:
+        if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
+            return Kind.DUMP
+        sql = map(bytes.rstrip, dump_charset.lines(file, console(path)))
+        if dumpall_text.FIRST in (head := [*islice(sql, HEAD_LINES)]):
+            return Kind.DUMPALL
+        if not any(head) or b"\0" in b"".join(head):
+            raise CitadelleError(
+                f"{path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?)."
+            )
+        if dump_text.START in head and not script:
+            return Kind.DUMP
+        if dump_text.COMPLETE in head or dump_text.COMPLETE in sql:
+            return Kind.SCRIPT if script else Kind.DUMP
+        if dump_text.START in head:
+            raise CitadelleError(f"{path} est un pg_dump tronqué.")
+    return Kind.SCRIPT
+
+
+@cache
+def console(path: Path) -> str:
+    """Return the code page in which PowerShell misread a file, if it did."""
+    if path.is_dir():
+        return ""
+    with _opened(path) as file:
+        return dump_charset.console(file) if dump_charset.marked(file) else ""
+
+
 def lines(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
     """Yield the lines of its SQL."""
-    try:
-        if path.is_dir():
-            yield from _directory(topology, leader, path, tell)
-        else:
-            yield from _file(topology, leader, path, tell)
-    except (EOFError, gzip.BadGzipFile, zlib.error):
-        raise CitadelleError(f"{path} : sa compression est abîmée, ou il est tronqué.") from None
+    return (_directory if path.is_dir() else _file)(topology, leader, path, tell)
 
 
-def _directory(topology: Topology, leader: str, path: Path, tell: Tell) -> Iterator[bytes]:
+def _directory(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
     members = sorted(one for one in path.iterdir() if one.is_file())
     progress = _Progress(sum(one.stat().st_size for one in members), tell)
 
@@ -86,11 +124,11 @@ def _directory(topology: Topology, leader: str, path: Path, tell: Tell) -> Itera
         yield from counted(sql, tell)
 
 
-def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Iterator[bytes]:
-    with _opened(path, _Progress(path.stat().st_size, tell)) as file:
+def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
+    with _opened(path, tell) as file:
         start = file.peek(len(CONTENTS))
         if not start.startswith((CUSTOM, CONTENTS.encode())):
-            yield from file
+            yield from dump_charset.lines(file, console(path))
             return
         order = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
         argv = loader.confined(topology, leader).argv("sh", "-c", order, interactive=True)
@@ -99,13 +137,18 @@ def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Iterator[b
 
 
 @contextmanager
-def _opened(path: Path, progress: _Progress) -> Iterator[io.BufferedReader[Any]]:
-    with progress.open(path) as file:
-        if file.peek(len(GZIP)).startswith(GZIP):
+def _opened(path: Path, tell: Tell = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
+    with _Progress(path.stat().st_size, tell).open(path) as file:
+        if not file.peek(len(GZIP)).startswith(GZIP):
+            yield file
+            return
+        try:
             with io.BufferedReader(cast("io.RawIOBase", gzip.open(file)), jobs.MEBI) as plain:
                 yield plain
-        else:
-            yield file
+        except (EOFError, gzip.BadGzipFile, zlib.error):
+            raise CitadelleError(
+                f"{path} : sa compression est abîmée, ou il est tronqué."
+            ) from None
 
 
 def counted(sql: Iterable[bytes], tell: Tell) -> Lines:

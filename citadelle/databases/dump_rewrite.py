@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 
 from citadelle.databases import dump_survey as shapes
 from citadelle.databases.dump_text import NAME, Rows, Statement
-from citadelle.model.quoting import identifier
+from citadelle.model import locales
+from citadelle.model.quoting import identifier, literal
 
 RIGHT = (
     r"(?P<verb>GRANT|REVOKE) (?P<rights>[A-Z,]+) ON (?P<kind>TABLE|SEQUENCE|FUNCTION|PROCEDURE|TYPE"
@@ -87,6 +88,7 @@ class Rewriter:
     present: set[tuple[str, str]]
     reserved: Mapping[tuple[str, ...], Collection[str]]
     trusted: bool = False
+    encoding: str = "UTF8"
     later: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
@@ -118,7 +120,21 @@ class Rewriter:
                 None
             )
             return ""
-        return self._with_roles(one)
+        return self._with_roles(self._collated(one))
+
+    def _collated(self, one: Statement) -> Statement:
+        """Return it with the image's locales for the former system's."""
+        for found in reversed(shapes.collations(one)):
+            name = one.name(found, 2)
+            if not one.match(shapes.COLLATION):
+                one = one.replaced(found, 2, identifier(locales.collation(name, self.encoding)))
+            elif own := locales.libc(name, self.encoding):
+                one = one.replaced(found, 2, literal(own))
+            else:
+                one = one.replaced(
+                    found, 1, f"provider = icu, locale = {literal(locales.icu(name))}"
+                )
+        return one
 
     def _with_roles(self, one: Statement) -> str:
         if one.match("RESET SESSION AUTHORIZATION;|SET SESSION AUTHORIZATION DEFAULT;"):

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from citadelle.base.errors import CitadelleError
+from citadelle.databases import dump_text
+from citadelle.databases.comparison import EVERYBODY, Inventory
 from citadelle.databases.dump_text import NAME, Rows, Statement
 from citadelle.model.quoting import LISTS, listed
 
@@ -35,6 +37,21 @@ DATABASE = (
 TRAIL = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
 RESTRICT = r"\\(?:un)?restrict \w+$"
 ROUTINE = rf"CREATE (?:FUNCTION|PROCEDURE) ({QUALIFIED})\("
+ROLE_SETTING = rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"
+# One of pg_catalog's, where it is used; and one of libc's that the database makes.
+COLLATE = rf"(?:COLLATE|collation =) (?:({NAME})\.)?({NAME})"
+COLLATION = (
+    rf"CREATE COLLATION {QUALIFIED} \((provider = libc, (?:locale|lc_collate) = ('_*').*)\);"
+)
+# The comment before each object; those that are rights, data or ours are left out.
+HEADING = re.compile(
+    r"-- Name: (?!citadelle_audit;|LARGE OBJECT |DATABASE |(?:EXTENSION )?plpgsql;|SCHEMA public;)"
+    r"(.*); Type: (?!.*(?:ACL|DATA|SET);|BLOB|DATABASE)([A-Z ]+); Schema: (.*); Owner: ?([^;]*)"
+)
+PRIVILEGE = (
+    rf"(?:(ALTER DEFAULT PRIVILEGES) FOR ROLE {NAME}( IN SCHEMA {NAME})? )?"
+    rf"((?:GRANT|REVOKE) .* ON (?!LARGE OBJECT ).*) (?:TO|FROM) ({NAME})( WITH GRANT OPTION)?;$"
+)
 REFUSED = {
     rf"CREATE EVENT TRIGGER ({NAME})": "déclencheur d'événement",
     rf"CREATE SUBSCRIPTION ({NAME})": "souscription",
@@ -58,9 +75,12 @@ class Survey:
     """One reading of a dump; ``size`` is that of its rows, ``obstacles`` are French."""
 
     name: str = ""
-    options: dict[str, str] = field(default_factory=dict)
-    settings: dict[str, str] = field(default_factory=dict)
-    role_settings: list[str] = field(default_factory=list)
+    owner: str = ""
+    inventory: Inventory = field(default_factory=Inventory)
+    collations: set[str] = field(default_factory=set)
+    # Who is granted CONNECT, and whether PUBLIC lacks it.
+    connecting: set[str] = field(default_factory=set)
+    closed: bool = False
     extensions: dict[str, str] = field(default_factory=dict)
     servers: list[str] = field(default_factory=list)
     owners: set[str] = field(default_factory=set)
@@ -69,9 +89,30 @@ class Survey:
     obstacles: list[str] = field(default_factory=list)
     size: int = 0
 
+    @property
+    def holds_data(self) -> bool:
+        """Whether it has more than extensions."""
+        return any(
+            "EXTENSION " not in one and one != "SCHEMA public" for one in self.inventory.objects
+        )
+
+    @classmethod
+    def read(cls, lines: Iterable[bytes]) -> Survey:
+        """Read a dump's lines to their end."""
+        objects: dict[str, str] = {}
+
+        def heading(comment: Statement) -> None:
+            if said := HEADING.match(comment.text.replace('"', "")):
+                schema = f"{said[3]}.".removeprefix("-.")
+                objects[f"{said[2]} {schema}{said[1]}"] = "" if said[4] == "-" else said[4]
+
+        found = cls.of(dump_text.read(lines, heading))
+        found.inventory.objects = objects
+        return found
+
     @classmethod
     def of(cls, items: Iterable[Statement | Rows]) -> Survey:
-        """Read a dump to its end."""
+        """Read its statements and rows."""
         found = cls()
         for item in items:
             if isinstance(item, Rows):
@@ -90,17 +131,28 @@ class Survey:
             if self.name:
                 raise CitadelleError("Ce fichier a plusieurs bases : un pg_dump par base.")
             self.name = one.name(found)
-            for option in re.finditer(r"(\w+) = ('_*')", one.shape):
-                self.options[option[1]] = one.name(option, 2)
+            self.inventory.options = options(one)
         elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"):
-            name, items = ".".join(one.names(found)).lower(), one.names(found, 2)
-            self.settings[name] = listed(items) if name in LISTS else ", ".join(items)
-        elif found := one.match(rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({NAME})"):
-            self.role_settings.append(f"{one.name(found, 2)} de {one.name(found)}")
+            self.inventory.settings.setdefault(EVERYBODY, {}).update(setting(one, found))
+        elif found := one.match(ROLE_SETTING):
+            self.inventory.settings.setdefault(one.name(found), {}).update(setting(one, found, 2))
+        elif found := one.match(OWNER):
+            self.owner = one.name(found)
+        elif found := one.match(rf"(GRANT|REVOKE) \S*(?:ALL|CONNECT).* (?:TO|FROM) ({NAME})"):
+            self.closed = found[1] == "REVOKE" if found[2] == "PUBLIC" else self.closed
+            self.connecting.update([one.name(found, 2)] if found[1] == "GRANT" else [])
 
     def _roles(self, one: Statement) -> None:
         if one.match("CREATE ROLE "):
-            raise CitadelleError("Ce fichier vient de pg_dumpall : un pg_dump par base.")
+            raise CitadelleError("Ce pg_dump crée des rôles : ôtez ces lignes, ils seront créés.")
+        if found := one.match(PRIVILEGE):
+            what = " ".join(
+                one.part(found, group).strip() for group in (1, 2, 3, 5) if found[group]
+            )
+            # As any version writes it, with or without --quote-all-identifiers.
+            self.inventory.rights.add(
+                (one.name(found, 4), re.sub(r'"|(?<=[(,]) ?(IN )?', "", what))
+            )
         for patterns, roles in (
             ((OWNER, DEFAULTS), self.owners),
             ((ACTOR, MAPPING), self.actors),
@@ -110,6 +162,7 @@ class Survey:
                 roles.update(one.names(found))
 
     def _objects(self, one: Statement) -> None:
+        self.collations.update(one.name(found, 2) for found in collations(one))
         if found := one.match(EXTENSION):
             self.extensions[one.name(found)] = one.name(found, 2)
         elif found := one.match(SERVER):
@@ -122,3 +175,23 @@ class Survey:
         for pattern, kind in REFUSED.items():
             if found := one.match(pattern):
                 self.obstacles.append(f"{kind} {one.part(found)}")
+
+
+def options(creation: Statement) -> dict[str, str]:
+    """Return those of a CREATE DATABASE."""
+    pairs = re.finditer(r"\b(ENCODING|L[A-Z_]+|[A-Z]+_[A-Z]+) (?:= )?('_*'|\w+)", creation.shape)
+    return {found[1]: creation.name(found, 2) for found in pairs}
+
+
+def setting(one: Statement, found: re.Match[str], group: int = 1) -> dict[str, str]:
+    """Return the setting that a group names, with the value of the next."""
+    name, items = ".".join(one.names(found, group)).lower(), one.names(found, group + 1)
+    return {name: listed(items) if name in LISTS else ", ".join(items)}
+
+
+def collations(one: Statement) -> list[re.Match[str]]:
+    """Return where a statement names the former system's locales, each in the second group."""
+    if found := one.match(COLLATION):
+        return [found]
+    used = re.finditer(COLLATE, one.shape)
+    return [found for found in used if not found[1] or one.name(found) == "pg_catalog"]

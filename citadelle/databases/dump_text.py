@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
 from citadelle.base.errors import CitadelleError
 
 BLOCK = 1 << 18
-COMPLETE = b"-- PostgreSQL database dump complete"
-CUT = "Ce fichier s'arrête avant la fin d'un pg_dump : il est tronqué, ou n'en est pas un."
+START, COMPLETE = b"-- PostgreSQL database dump", b"-- PostgreSQL database dump complete"
+CUT = (
+    "Ce fichier ne finit pas comme un pg_dump : il est tronqué, ou on l'a prolongé (--script le "
+    "joue alors tel quel)."
+)
 # PostgreSQL manual, 4.1. pg_dump writes no /* comment */ outside of quotes.
 OPENING = re.compile(
     rb"""--|[;'"]|(?<![\w$\x80-\xff])(?:[eE]'|\$(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?\$)"""
@@ -81,8 +84,10 @@ def _unquoted(word: str) -> str:
     return word[1:-1].replace(word[0] * 2, word[0]) if word[0] in "'\"" else word
 
 
-def read(source: Iterable[bytes]) -> Iterator[Statement | Rows]:
-    """Yield what the lines of a dump hold, but comments.
+def read(
+    source: Iterable[bytes], comment: Callable[[Statement], None] = lambda _: None
+) -> Iterator[Statement | Rows]:
+    """Yield what the lines of a dump hold; comments go to ``comment``.
 
     Raises:
         CitadelleError: at the end, unless it is where pg_dump says that it has finished.
@@ -93,6 +98,7 @@ def read(source: Iterable[bytes]) -> Iterator[Statement | Rows]:
         while line := line.lstrip():
             if line.startswith(b"--"):
                 complete |= line.rstrip() == COMPLETE
+                comment(Statement(line.rstrip().decode(codec, "surrogateescape"), codec))
                 break
             if line.startswith(b"\\"):
                 yield Statement(line.rstrip().decode(codec, "surrogateescape"), codec)

@@ -3,16 +3,27 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Generator, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
+from itertools import chain
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import declared, dump_text, extensions, loader, unfinished
+from citadelle.databases import (
+    comparison,
+    declared,
+    dump_text,
+    extensions,
+    loader,
+    role_settings,
+    unfinished,
+)
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.loader import LOADER
+from citadelle.databases.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, FILE, Database, Extension
 from citadelle.model.quoting import identifier, literal
@@ -54,6 +65,11 @@ CLOSED = r"""
 SELECT format('REVOKE CREATE ON SCHEMA %I FROM PUBLIC', nspname) FROM pg_namespace
 WHERE has_schema_privilege('public', oid, 'CREATE') \gexec
 """
+# Ends a last statement, and fails in a transaction that psql would roll back without a word.
+SCRIPT_END = b"\n;\nDISCARD ALL;\n"
+RELATIONS = """
+SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f');
+"""
 # Objects that a note names, when a whole dump may be the superuser's.
 NAMED = 20
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
@@ -65,7 +81,17 @@ class Outcome:
 
     relations: int
     rows: int
-    notes: tuple[str, ...] = ()
+    notes: Sequence[str] = ()
+    # None without a source to compare with.
+    differences: Sequence[str] | None = None
+
+    def shown(self, name: str) -> str:
+        """Return what a command ends with."""
+        rows = f" ; lignes copiées : {count(self.rows)}" if self.rows else ""  # not by INSERT
+        said = f"« {name} » est prête. Tables, vues et séquences : {count(self.relations)}{rows}."
+        return (
+            said if self.differences is None else f"{said}\n{comparison.verdict(self.differences)}"
+        )
 
 
 def internal(s: Settings, role: str) -> bool:
@@ -95,6 +121,12 @@ class Filling:
     strangers: Collection[str] = ()
     command: str = ""
     notes: list[str] = field(default_factory=list)
+    # The roles that the same pg_dumpall has brought: they keep what they owned.
+    family: Collection[str] = ()
+    # Not a dump: it is run as it is, by the owner.
+    script: bool = False
+    # Returns SQL that opens the database as another is.
+    entry: Callable[[], str] = str
 
     def sql(self, sql: str, database: str = LOADER) -> str:
         """Run SQL of ours as the superuser; none of it reads a table of the dump's."""
@@ -126,20 +158,14 @@ class Filling:
         """
         self.check()
         loader.clear(self.topology, self.leader)
-
-        def items() -> Iterator[dump_text.Statement | dump_text.Rows]:
-            yield from dump_text.read(lines)
-            tell("index, contraintes et statistiques")
-
         try:
             roles = self._roles()
             loader.create_roles(self.topology, self.leader, roles)
             self.sql(creation, "postgres")
             rewriter = self._prepared(roles)
-            rows = loader.run(self.topology, self.leader, roles, rewriter.sql(items()))
-            self._verify(rewriter, rows)
-            self._finish(rewriter)
-            outcome = Outcome(len(rewriter.relations), rows, (*self.notes, *rewriter.notes))
+            outcome = (
+                self._script(roles, lines) if self.script else self._dump(rewriter, lines, tell)
+            )
             if self.command:
                 unfinished.note(self.topology, self.leader, self.command, asdict(outcome))
             yield outcome
@@ -154,6 +180,72 @@ class Filling:
             raise
         loader.clear(self.topology, self.leader)
 
+    def _dump(self, rewriter: Rewriter, lines: Lines, tell: Tell) -> Outcome:
+        def items() -> Iterator[dump_text.Statement | dump_text.Rows]:
+            yield from dump_text.read(lines)
+            tell("index, contraintes et statistiques")
+
+        rows = loader.run(self.topology, self.leader, rewriter.roles, rewriter.sql(items()))
+        self._verify(rewriter, rows)
+        self._finish(rewriter)
+        self.sql(self.entry() + self._settings(rewriter.roles), "postgres")
+        tell("comparaison")
+        notes = (*self.notes, *rewriter.notes)
+        return Outcome(len(rewriter.relations), rows, notes, [*self._differences(rewriter)])
+
+    def _script(self, roles: Roles, lines: Lines) -> Outcome:
+        start = [
+            roles.becoming(),
+            *(role_settings.assignment(*one) for one in self.target.settings),
+        ]
+        sql = chain(["\n".join([*start, ""]).encode()], lines, [SCRIPT_END])
+        try:
+            rows = loader.run(self.topology, self.leader, roles, sql)
+        except CitadelleError as error:
+            if "DISCARD ALL" in str(error):
+                raise CitadelleError("Ce script finit sans COMMIT : rien n'est chargé.") from None
+            raise
+        self.sql(self.entry(), "postgres")
+        return Outcome(int(self.sql(RELATIONS)), rows)
+
+    @property
+    def _former(self) -> str:
+        """The application's role at the source, if one stands out."""
+        found, s = self.survey, self.topology.settings
+        if self.trusted or self.family:
+            return found.owner if self.trusted else self.target.owner
+        roles = {role for role in {found.owner, *found.owners} if role and not internal(s, role)}
+        # With --no-owner, a schema of the database's name tells.
+        roles = roles or {found.name} - {""}
+        return role_settings.application(found.inventory, roles, self.target.owner, found.owner)
+
+    def _settings(self, roles: Roles) -> str:
+        if self.same_roles:
+            return ""
+        source, known = self.survey.inventory, dict(self.target.settings)
+        others = source.settings.keys() & {*roles.new, *self.family}
+        homes = sorted(role for role in self.survey.owners if f"SCHEMA {role}" in source.objects)
+        if homes := [role for role in homes if role not in (self._former, *self.family)]:
+            self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
+        sql = "".join(role_settings.given(role, LOADER, source.settings[role]) for role in others)
+        return sql + role_settings.carried(source, self._former, roles.owner, LOADER, known)
+
+    def _differences(self, rewriter: Rewriter) -> Iterator[str]:
+        """Yield those of pg_dump's two descriptions; `_verify` has counted the rows."""
+        loaded = Source.node(self.topology, self.leader, LOADER)
+        result, roles = (
+            Survey.read(loaded.dump("--schema-only", "--create")).inventory,
+            rewriter.roles,
+        )
+        # Applied once it has its name.
+        later = role_settings.parsed([f"{name}={value}" for name, value in self.target.settings])
+        result.settings.setdefault(comparison.EVERYBODY, {}).update(later)
+        ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
+        yield from comparison.differences(
+            self.survey.inventory, result, (self._former, roles.owner), ours
+        )
+        yield from comparison.collations(self.survey.collations, rewriter.encoding)
+
     def _roles(self) -> Roles:
         s, found, owner = self.topology.settings, self.survey, self.target.owner
         there = declared.look(self.topology, self.leader).roles
@@ -161,7 +253,7 @@ class Filling:
             raise CitadelleError(f"« {owner} » est un rôle du cluster : prenez un autre nom.")
         named = {*found.owners, *found.actors, *found.grantees} - {owner}
         ours = {role for role in named if internal(s, role) or there.get(role)}
-        barred = ours if self.same_roles else ours | (named & there.keys())
+        barred = ours if self.same_roles else ours | (named & there.keys()) - {*self.family}
         merged = barred & found.owners | ours & {"postgres", s.postgres_user, "pg_database_owner"}
         ignored = (
             {"citadelle_audit", DBA, *self.strangers} | (set() if self.trusted else ours)
@@ -208,8 +300,9 @@ class Filling:
             self.sql(f"GRANT USAGE ON FOREIGN SERVER {names} TO {others};")
         present = {("SCHEMA", name) for name in schemas} | {("EXTENSION", name) for name in made}
         present |= {("SERVER", one.name) for one in servers}
+        encoding = self.sql(f"{declared.COLLATIONS}SHOW server_encoding;").split()[-1]
         reserved = {tuple(key): rights for key, rights in json.loads(self.sql(RESERVED))}
-        return Rewriter(roles, present, reserved, self.trusted)
+        return Rewriter(roles, present, reserved, self.trusted, encoding)
 
     def _verify(self, rewriter: Rewriter, rows: int) -> None:
         names = ", ".join(map(literal, rewriter.relations))
@@ -234,6 +327,6 @@ class Filling:
             return
         if opened := self.sql(OPEN + CLOSED).splitlines():
             self.notes.append(f"PUBLIC ne crée plus rien dans le schéma {', '.join(opened)}.")
-        if roles.kept:  # all of them new, with nothing elsewhere
+        if roles.kept and not self.family:  # all of them new, with nothing elsewhere
             owners = ", ".join(map(identifier, roles.kept))
             self.sql(f"GRANT {owners} TO {identifier(roles.owner)};")

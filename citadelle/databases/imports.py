@@ -13,6 +13,7 @@ import re
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
@@ -21,6 +22,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
+from citadelle.databases import comparison, import_comparison, role_settings
+from citadelle.databases.comparison import Inventory
+from citadelle.model.catalog import DBA, SHARED
 from citadelle.model.cluster import Cluster
 
 # What docs/exemples/ancien_serveur.sql makes there: an account, and a publication of its name.
@@ -121,7 +125,9 @@ class Import:
         """Tell whether it was begun."""
         return bool(self._here(f"{KNOWN};"))
 
-    def begin(self, name: str, password: str) -> None:
+    def begin(
+        self, name: str, password: str, warn: Callable[[Iterable[str]], None] = lambda _: None
+    ) -> None:
         """Start the copy of the database that the former server calls ``name``.
 
         Raises:
@@ -148,6 +154,10 @@ class Import:
                 f"Les tables sont à apporter ici, vides (pg_dump --schema-only) : {found[0]}"
                 + (f", et {quantity(len(found) - 1, 'autre')}." if len(found) > 1 else ".")
             )
+        one, (before, former, _) = s.catalog.database(self.database), self._source(source)
+        here = import_comparison.look(self._here, one.owner)[0]
+        warn(comparison.substitutions(before.options, here.options))
+        self._here(role_settings.carried(before, former, one.owner, one.name, dict(one.settings)))
         # synchronous_commit: what the former server is told is here is also on the replica that
         # would succeed; it sends nothing twice.
         self._here(
@@ -156,6 +166,30 @@ class Import:
             f"WITH (synchronous_commit = on, slot_name = '{self._slot}');",
             seconds=BEGIN_SECONDS + 10,
         )
+
+    def _source(self, way: str = KNOWN) -> tuple[Inventory, str, list[str]]:
+        """Return what `import_comparison.look` does there, with the application's role."""
+        role = self.cluster.settings.databases[self.database]
+        found, owner, empty = import_comparison.look(partial(self._there, way=way), "")
+        roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
+        return found, role_settings.application(found, roles, role, owner), empty
+
+    def differences(self, *, rows: bool = False) -> list[str]:
+        """Return what is otherwise here than there; ``rows`` once nobody writes any more."""
+        one = self.cluster.settings.catalog.database(self.database)
+        (before, former, empty), here = (
+            self._source(),
+            import_comparison.look(self._here, one.owner)[0],
+        )
+        notes = [f"Contenu non copié : {', '.join(empty)}."] if empty else []
+        if rows:
+            before.rows = import_comparison.rows_there(self._there, THERE)
+            here.rows = import_comparison.rows_here(self._here, before.rows)
+        if uncounted := self._state()[0] - len(before.rows):
+            why = "trop grandes" if rows else "--finish les compte"
+            notes.append(f"Lignes non comptées ({why}) : {quantity(uncounted, 'table')}.")
+        ours = (THERE, "citadelle_audit", DBA, *map(one.holder, SHARED))
+        return [*comparison.differences(before, here, (former, one.owner), ours), *notes]
 
     def follow(self, tell: Callable[[str], None]) -> None:
         """Wait until all is here that is written there by now; a large database takes hours.
@@ -183,8 +217,8 @@ class Import:
             # PostgreSQL copies by itself and tells nobody when it is done.
             time.sleep(LOOK_SECONDS if ready < tables else SOON_SECONDS)
 
-    def finish(self, tell: Callable[[str], None]) -> None:
-        """Take the last writes and the sequences, then forget the former server.
+    def finish(self, tell: Callable[[str], None]) -> list[str]:
+        """Take the last writes and the sequences, forget the former server; return `differences`.
 
         Raises:
             CitadelleError: when somebody still works there; all goes on as before.
@@ -194,7 +228,9 @@ class Import:
         self.follow(tell)
         self._nobody_there()
         self._here(SET_SEQUENCES.format(_listed(self._there(SEQUENCES).splitlines())))
+        found = self.differences(rows=True)
         self.leave()
+        return found
 
     def leave(self) -> None:
         """End the subscription; what has come stays.

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, extensions, transfer
+from citadelle.databases import comparison, declared, dump_survey, extensions, transfer
 from citadelle.databases.dump_survey import Survey
+from citadelle.databases.dump_text import Statement
 from citadelle.databases.filling import NOT_LOADED, Filling, Lines, Outcome, Tell
 from citadelle.databases.loader import LOADER, REPLACED
+from citadelle.databases.source import Source
 from citadelle.deploy import render
-from citadelle.model import catalog_edit
+from citadelle.model import catalog_edit, locales
 from citadelle.model.catalog import FILE, Database
 from citadelle.model.quoting import identifier, literal, suffixed
 from citadelle.model.topology import Topology
@@ -39,8 +42,6 @@ SELECT format('SELECT %L FROM ONLY %s %s LIMIT 1', 'lignes de ' || relname, c.oi
 FROM pg_extension, unnest(extconfig, extcondition) AS config (relation, wanted), pg_class c
 WHERE c.oid = relation AND relkind = 'r' AND extname <> 'timescaledb' \gexec
 """
-# Where pg_dump --create writes the order of a database; the first that is there decides.
-LOCALES = ("ICU_LOCALE", "BUILTIN_LOCALE", "LOCALE", "LC_COLLATE")
 
 
 def require_empty(topology: Topology, leader: str, name: str) -> None:
@@ -57,10 +58,8 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
     Raises:
         CitadelleError: for an encoding or a locale that the file does not take.
     """
-    locale = next(filter(None, map(survey.options.get, LOCALES)), "").removesuffix("@euro")
-    keys = {"encoding": survey.options.get("ENCODING", ""), "locale": locale}
-    if keys["encoding"] == "SQL_ASCII":
-        keys["locale"] = "C"
+    options = survey.inventory.options
+    keys = {"encoding": options.get("ENCODING", ""), **_locale(options)}
     try:
         one = catalog_edit.entry(name, {key: value for key, value in keys.items() if value})
     except CitadelleError:
@@ -69,48 +68,66 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
             "la base (« invoke db.add --encoding --locale »)."
         ) from None
     settings: dict[str, str] = {}
-    for key, value in survey.settings.items():
-        with suppress(CitadelleError):  # `load` names it
+    for key, value in survey.inventory.settings_of(comparison.EVERYBODY).items():
+        with suppress(CitadelleError):  # the comparison names it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
-    return {"encoding": one.encoding, "locale": one.locale, "settings": settings}
+    return {key: getattr(one, key) for key in keys} | {"settings": settings}
 
 
-def load(  # noqa: PLR0913  # the last one by its name
-    topology: Topology,
-    leader: str,
-    target: Database,
-    survey: Survey,
-    sql: Lines,
-    tell: Tell,
-    *,
-    command: str = "",
-) -> Outcome:
+def _locale(options: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys that sort as the source did; by ICU where the image lacks its locale."""
+    encoding, both = options.get("ENCODING", ""), options.get("LOCALE", "")
+    collate, letters = options.get("LC_COLLATE", both), options.get("LC_CTYPE", both)
+    if encoding == "SQL_ASCII" or not collate:
+        return {"locale": "C"} if encoding == "SQL_ASCII" else {}
+    ctype = locales.libc(letters, encoding) or locales.letters(encoding)
+    own, other = (
+        locales.libc(collate, encoding),
+        options.get("ICU_LOCALE", options.get("BUILTIN_LOCALE")),
+    )
+    if own and not other and (own != ctype or own not in ("C", "C.UTF-8")):
+        return {"lc_collate": own} | ({"lc_ctype": ctype} if ctype != own else {})
+    locale = (other or own or locales.icu(collate)).removesuffix("@euro")
+    usual = "C" if locale == "C" else locales.letters(encoding)
+    return {"locale": locale} | ({"lc_ctype": ctype} if ctype != usual else {})
+
+
+def _creation(topology: Topology, leader: str, target: Database) -> str:
+    """Return SQL that makes the database of the load: as the empty one is, if there is one."""
+    if target.name in declared.look(topology, leader).databases:
+        return Source.node(topology, leader, target.name).ask(transfer.CREATION)
+    return declared.creation(topology.settings, replace(target, name=LOADER))
+
+
+def announced(topology: Topology, leader: str, target: Database, survey: Survey) -> Iterator[str]:
+    """Yield the encoding and the locales that will not be the source's."""
+    here = dump_survey.options(Statement(_creation(topology, leader, target)))
+    yield from comparison.substitutions(survey.inventory.options, here)
+    yield from comparison.collations(survey.collations, here["ENCODING"])
+
+
+def load(work: Filling, sql: Lines, tell: Tell) -> Outcome:
     """Create a database from a dump; one that is there, and empty, is replaced at the end.
 
     Raises:
         CitadelleError: when anything would be missing; nothing has changed then.
     """
+    topology, leader, target, survey = work.topology, work.leader, work.target, work.survey
     transfer.require_room(topology, survey.size)
-    known = {name for name, _ in target.settings}
-    left = [*(name for name in survey.settings if name not in known), *survey.role_settings]
-    notes = (
-        [f"Réglages non repris (voir settings, dans {FILE}) : {', '.join(left)}."] if left else []
-    )
+    creation = _creation(topology, leader, target)
     if target.name in declared.look(topology, leader).databases:
         # The dump's first, in its order and its schemas.
         there = extensions.installed(topology, leader, target.name)
         # databases.yml makes these again, once the database has its name.
         later = {one.name for one in target.extensions} & NOT_LOADED.keys()
         there = {name: schema for name, schema in there.items() if name not in later}
-        survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
-        work = Filling(topology, leader, target, survey, command=command, notes=notes)
-        empty = transfer.Source.node(topology, leader, target.name)
-        with work.filled(empty.ask(transfer.CREATION), sql, tell) as outcome:
+        work.survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
+        empty = Source.node(topology, leader, target.name)
+        work.entry = lambda: transfer.entry(empty, declared.look(topology, leader).roles)
+        with work.filled(creation, sql, tell) as outcome:
             _trace(work)
-            _replace(work, empty)
+            _replace(work)
         return outcome
-    work = Filling(topology, leader, target, survey, command=command, notes=notes)
-    creation = declared.creation(topology.settings, replace(target, name=LOADER))
     with work.filled(creation, sql, tell) as outcome:
         _trace(work)
         work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
@@ -124,13 +141,11 @@ def _trace(work: Filling) -> None:
         work.sql(render.template("postgresql/base.sql.j2", s=s, d=there, settings=""))
 
 
-def _replace(work: Filling, empty: transfer.Source) -> None:
+def _replace(work: Filling) -> None:
     """Exchange the two; nobody writes in the former between the last look and its end."""
     topology, leader, one = work.topology, work.leader, work.target
     name, reader = identifier(one.name), suffixed(one.owner, READER)
-    entry = transfer.entry(empty, declared.look(topology, leader).roles)
-    work.sql(entry, "postgres")
-    if f" TO {identifier(reader)};" in entry:
+    if f" TO {identifier(reader)};" in work.entry():
         work.sql(declared.rights(one.owner, reader, writes=False))
     sessions = f"pg_stat_activity WHERE datname = {literal(one.name)}"
     ended = f"SELECT pg_terminate_backend(pid, 60000) FROM {sessions};\n"  # noqa: S608  # a literal

@@ -12,7 +12,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.base.workspace import ROOT
-from citadelle.model.catalog import DBA, Database, Profile, Role, refusal
+from citadelle.model.catalog import DBA, SHARED, Database, Profile, Role, refusal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -30,6 +30,7 @@ QUERY = r"""
 SELECT json_build_object(
   'databases', (SELECT json_object_agg(datname, json_build_object('oid', oid::int8,
       'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate),
+      'lc_collate', coalesce(datlocale, datcollate), 'lc_ctype', datctype,
       'creators', ARRAY(SELECT pg_get_userbyid(grantee) FROM aclexplode(datacl)
         WHERE privilege_type = 'CREATE' AND grantee NOT IN (0, datdba))))
     FROM pg_database),
@@ -140,7 +141,7 @@ def _stored(values: Spec) -> Spec:
 def profiles(s: Settings, database: Database) -> list[Profile]:
     """Return the profiles, but its owner's, that roles have in a database."""
     given = {p for role in s.catalog.roles for name, p in role.databases if name == database.name}
-    return [profile for profile in (Profile.READ, Profile.WRITE) if profile in given]
+    return [profile for profile in SHARED if profile in given]
 
 
 def holders(s: Settings, database: Database) -> list[str]:
@@ -158,6 +159,8 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
         "owner": one.owner,
         "encoding": one.encoding,
         "locale": one.locale,
+        "lc_collate": one.lc_collate,
+        "lc_ctype": one.lc_ctype,
         "extensions": [(extension.name, extension.schema) for extension in one.extensions],
         "settings": one.settings,
         "profiles": profiles(s, one),
@@ -184,6 +187,7 @@ def _role(s: Settings, role: Role, state: State) -> Spec:
         "expires": _end(role.expires, s.time_zone) if role.expires else "",
         "replication": any(slot.role == role.name for slot in s.catalog.slots),
         "list_databases": role.list_databases,
+        "settings": () if role.group else s.catalog.settings(role),
         "ldap": not role.group and s.catalog.is_ldap(role),
         "dba": not role.group and s.catalog.is_dba(role),
         "sql": _version(),
@@ -232,7 +236,7 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
         creators = () if one.owner in (all_ := there.get("creators", ())) else all_
         recorded = state.applied.get((DATABASE, one.name), {}).get("owner")
         there["owner"] = recorded or ", ".join(creators)
-        for key in ("encoding", "locale", "owner"):
+        for key in ("encoding", "locale", "lc_collate", "lc_ctype", "owner"):
             if (asked := getattr(one, key)) and (found := there.get(key)) and asked != found:
                 yield refusal(
                     one.line,

@@ -6,24 +6,22 @@ The source's superuser only reads: pg_dump runs none of a database's code. For t
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
 from itertools import chain
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
-from citadelle.clients import engine, pipes
+from citadelle.clients import engine
 from citadelle.clients.jobs import MEBI
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.postgres import OPTIONS
-from citadelle.databases import declared, dump_files, dump_text
+from citadelle.databases import declared, dump_files, role_settings
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.filling import Filling, Outcome, Tell
 from citadelle.databases.loader import LOADER
+from citadelle.databases.source import Source
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import LISTS, conninfo, identifier, literal, unlisted
+from citadelle.model.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
 CREATION = f"""
@@ -52,59 +50,8 @@ SELECT json_build_array(
     LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid))
 FROM pg_database d WHERE datname = current_database();
 """
-# Docker lets a command go on without its client, and pg_dump holds a lock on each table.
-ABANDONED = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE application_name = 'citadelle_copy' AND usename = current_user AND pid <> pg_backend_pid();
-"""
 # The data, and as much for the WAL that writes it.
 ROOM = 2
-
-
-@dataclass(frozen=True)
-class Source:
-    """A database in a container of the pg image, and how its superuser enters from inside it.
-
-    ``container`` is a ``Located`` name when on another machine; ``account`` is the system's user
-    there, the container's own when empty.
-    """
-
-    container: str
-    database: str
-    user: str = "postgres"
-    host: str = "/run/postgresql"
-    port: int = 5432
-    account: str = ""
-
-    @classmethod
-    def node(cls, topology: Topology, node: str, database: str) -> Source:
-        """Return a database of one of the cluster's nodes."""
-        s = topology.settings
-        return cls(topology.container(node), database, s.postgres_user, port=s.pg_port)
-
-    def argv(self, program: str, *options: str) -> list[str]:
-        """Return docker's arguments that run one of PostgreSQL's clients on it."""
-        place = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
-        place += " application_name=citadelle_copy"
-        who = [f"--user={self.account}"] if self.account else []
-        where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
-        return ["exec", "-i", *who, self.container, program, *where, f"--dbname={place}", *options]
-
-    def ask(self, sql: str) -> str:
-        """Return the rows of a query of the catalogue."""
-        argv = self.argv("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
-        return engine.docker(*argv, stdin=sql.encode()).strip()
-
-    def dump(self, *options: str) -> Iterator[bytes]:
-        """Yield the lines of its dump, in its own encoding."""
-        argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
-        try:
-            with pipes.through("pg_dump", argv, lambda _: None) as lines:
-                yield from lines
-        except BaseException:
-            with suppress(CitadelleError):  # the source may be what failed
-                self.ask(ABANDONED)
-            raise
 
 
 def copy(
@@ -113,7 +60,7 @@ def copy(
     target: Database,
     tell: Tell,
     *,
-    apart_from: Collection[str] | None = None,
+    apart_from: Sequence[str] | None = None,
     command: str = "",
 ) -> Outcome:
     """Create ``target.name`` on the primary, undeclared, as the source is; the source serves on.
@@ -123,7 +70,7 @@ def copy(
     holds the operator's lock.
 
     With ``apart_from``, no role that exists owns anything in it or enters it but ``target.owner``,
-    and those named are granted nothing.
+    and those named are granted nothing; the first is the source's owner, whose settings it gets.
 
     Raises:
         CitadelleError: when anything would be missing; there is no such database then.
@@ -134,17 +81,23 @@ def copy(
     require_room(topology, int(source.ask("SELECT pg_database_size(current_database());")))
     tell("lecture des définitions")
     others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
-    survey = Survey.of(dump_text.read(chain(others, source.dump("--schema-only"))))
+    survey = Survey.read(chain(others, source.dump("--schema-only", "--create")))
+    survey.owner = former = apart_from[0] if apart_from else target.owner
+    for base, setconfig in json.loads(source.ask(role_settings.OF_ROLE.format(literal(former)))):
+        if apart_from and base is None:
+            settings = survey.inventory.settings
+            settings[former] = role_settings.parsed(setconfig) | settings.get(former, {})
     same = apart_from is None
     work = Filling(
         topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
     )
     work.command = command
+    if same:
+        work.entry = lambda: entry(source, declared.look(topology, leader).roles)
     with work.filled(
         source.ask(CREATION), dump_files.counted(source.dump(), tell), tell
     ) as outcome:
-        sql = entry(source, declared.look(topology, leader).roles) if same else ""
-        work.sql(f"{sql}ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+        work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
 
 
@@ -158,10 +111,9 @@ def entry(source: Source, roles: Collection[str]) -> str:
     )
     for role, setting in settings:
         name, _, value = setting.partition("=")
-        items = unlisted(value) if name in LISTS else [value]
         if role is None or role in roles:
             sql += f"ALTER ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER} "
-            sql += f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"
+            sql += role_settings.assignment(name, value)
     return sql
 
 

@@ -35,9 +35,14 @@ def refusal(line: int, text: str) -> str:
 class Profile(StrEnum):
     """What a role may do in a database, from the least to the most."""
 
+    CONNECT = "connect"
     READ = "read-only"
     WRITE = "read-write"
     OWNER = "owner"
+
+
+# Those that a role of their own carries.
+SHARED = (Profile.CONNECT, Profile.READ, Profile.WRITE)
 
 
 @dataclass(frozen=True)
@@ -90,6 +95,9 @@ class Database:
     pool_size: int = 0
     # Empty: as PGBOUNCER_SESSION_STATE. Not in repr, whose digest earlier releases have stored.
     session_state: str = field(default="", repr=False)
+    # Locales of libc; the first takes the place of ``locale``.
+    lc_collate: str = field(default="", repr=False)
+    lc_ctype: str = field(default="", repr=False)
     # Tables as schema.table, each with the rights whose use the audit trail records.
     audited: Pairs = ()
     slots: tuple[Slot, ...] = ()
@@ -115,6 +123,9 @@ class Role:
     list_databases: bool = False
     ldap: bool = False
     dba: bool = False
+    settings: Pairs = field(default=(), repr=False)
+    # The limits that the file names and leaves empty, each with its line.
+    blank: tuple[tuple[str, int], ...] = field(default=(), compare=False, repr=False)
     line: int = field(default=0, compare=False, repr=False)
 
 
@@ -210,6 +221,18 @@ class Catalog:
         """Return from where a role enters: its own networks, else those of its groups."""
         inherited = (network for group in self.groups_of(role) for network in group.networks)
         return role.networks or tuple(dict.fromkeys(inherited))
+
+    def settings(self, role: Role) -> Pairs:
+        """Return those of a role's sessions: its own, over those of its groups."""
+        givers = reversed((role, *self.groups_of(role)))
+        return tuple({name: value for one in givers for name, value in one.settings}.items())
+
+    def unlimited(self) -> Iterator[tuple[Role, str]]:
+        """Yield the roles that an empty value leaves without a limit, and why, in French."""
+        for role in self.roles:
+            for key, line in role.blank:
+                said = f"« {key} » vide lève cette limite : donnez une valeur, ou ôtez la clé"
+                yield role, refusal(line, f"{role.name} : {said}")
 
     def accounts(self, role: Role) -> tuple[str, ...]:
         """Return the names under which a role logs in: `db.password` gives an owner two more."""

@@ -16,6 +16,8 @@ from citadelle.model import catalog_file, env
 from citadelle.model.catalog import FILE, Catalog, Database
 from citadelle.model.cluster import Cluster, described
 
+Entries = Mapping[str, Mapping[str, object]]
+
 HEAD = "# Bases et rôles des applications : databases.example.yml explique chaque clé.\n"
 BY_HAND = f"{FILE} est écrit d'une façon que cette commande ne sait pas modifier : {{}} à la main."
 
@@ -33,11 +35,35 @@ def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str,
     Raises:
         CitadelleError: when the file would not be valid any more.
     """
+    content = _inserted(
+        catalog_file.text(cluster.home.databases) or HEAD, "databases", {name: keys}
+    )
+    return content, _with(cluster, catalog_file.parse(content))
+
+
+def extend(cluster: Cluster, databases: Entries, roles: Entries) -> Cluster:
+    """Declare them at once, and return the cluster as it is then; see :func:`extended`."""
+    content, found = extended(cluster, databases, roles)
+    _write(cluster, content)
+    return found
+
+
+def extended(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str, Cluster]:
+    """Do as :func:`added` for the databases and roles that the file does not have."""
     content = catalog_file.text(cluster.home.databases) or HEAD
-    lines, before = content.splitlines(), catalog_file.parse(content)
-    key, section = _child(catalog_file.tree(content), "databases")
+    for title, entries in (("databases", databases), ("roles", roles)):
+        known = {one.name for one in getattr(cluster.settings.declared, title)}
+        if new := {n: keys for n, keys in entries.items() if n.removeprefix("+") not in known}:
+            content = _inserted(content, title, new)
+    return content, _with(cluster, catalog_file.parse(content))
+
+
+def _inserted(content: str, title: str, entries: Entries) -> str:
+    lines, before, name = content.splitlines(), catalog_file.parse(content), ", ".join(entries)
+    given = {one: {k: v for k, v in keys.items() if v} for one, keys in entries.items()}
+    key, section = _child(catalog_file.tree(content), title)
     if key is None or section is None:
-        lines.append("databases:")
+        lines.append(f"{title}:")
         at, indent = len(lines), 2
     elif isinstance(section, MappingNode) and section.value:
         at, indent = _end(section), section.value[0][0].start_mark.column
@@ -46,11 +72,11 @@ def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str,
         lines[at - 1] = lines[at - 1].replace(" {}", "", 1).replace(" []", "", 1)
     if getattr(section, "flow_style", False) and section and section.value:
         raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
-    lines[at:at] = [" " * indent + line for line in _dumped({name: dict(keys)}).splitlines()]
+    lines[at:at] = [" " * indent + line for line in _dumped(given).splitlines()]
     after = catalog_file.parse(content := "\n".join(lines) + "\n")
-    if replace(after, databases=after.databases[:-1]) != before:
+    if replace(after, **{title: getattr(after, title)[: -len(entries)]}) != before:
         raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
-    return content, _with(cluster, after)
+    return content
 
 
 def entry(name: str, keys: Mapping[str, object]) -> Database:

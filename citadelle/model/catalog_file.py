@@ -18,8 +18,9 @@ from typing import Any, TypeVar
 import yaml
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
+from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
-from citadelle.model import quoting, spelling, tuning, variables
+from citadelle.model import locales, quoting, spelling, tuning, variables
 from citadelle.model.catalog import (
     SESSION_STATES,
     Catalog,
@@ -37,7 +38,10 @@ from citadelle.model.network_variables import is_loopback, name_or_address
 Value = TypeVar("Value")
 Readers = Mapping[str, Callable[[Node], Any]]
 
-LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+# As postgresql.conf has it, which is no YAML: "$user", public
+PATH = re.compile(
+    r"""(?m)^( *search_path: +)("[^"'\n]*" *,(?:"[^"'\n]*"|[^#"':}\r\n])*?)(?= +#| *\r?$)"""
+)
 # Those of a server (PostgreSQL manual, 23.3.1) that ICU can sort, and the one that is none.
 ENCODINGS = (
     *("UTF8", "SQL_ASCII", *(f"LATIN{n}" for n in range(1, 10)), "KOI8R", "KOI8U", "WIN866"),
@@ -47,12 +51,14 @@ ENCODINGS = (
 ALIASES = {"UNICODE": "UTF8", "ISO88591": "LATIN1", "ISO885915": "LATIN9", "CP1252": "WIN1252"}
 ALIASES |= {"WINDOWS1252": "WIN1252"}
 PROFILES = {
+    **dict.fromkeys(("connect", "connexion"), Profile.CONNECT),
     **dict.fromkeys(("owner", "proprietaire"), Profile.OWNER),
     **dict.fromkeys(("readwrite", "rw", "write", "ecriture", "lectureecriture"), Profile.WRITE),
     **dict.fromkeys(("readonly", "ro", "read", "lecture", "lectureseule"), Profile.READ),
 }
 # What an application has for its sessions: the cluster's own roles set theirs.
 PER_DATABASE = ("search_path", "temp_file_limit", "intervalstyle", "default_transaction_read_only")
+LIBC = ("lc_collate", "lc_ctype")
 AUDITED = {"trace_reads": "SELECT", "trace_writes": "INSERT, UPDATE, DELETE"}
 
 
@@ -73,14 +79,15 @@ def text(file: Path) -> str:
 
 def tree(content: str) -> Node | None:
     """Return YAML's nodes; CitadelleError for what is no YAML."""
+    if problem := yaml_text.problem(content := PATH.sub(r"\1'\2'", content)):
+        raise CitadelleError(refusal(*problem))
     try:
-        return yaml.compose(content, LOADER)
-    except yaml.YAMLError as error:
-        mark = getattr(error, "problem_mark", None)
-        line = mark.line + 1 if mark else 1
-        tab = "\t" in "".join(content.splitlines()[line - 1 : line])
-        reason = "tabulation : mettez des espaces" if tab else getattr(error, "problem", error)
-        raise CitadelleError(refusal(line, f"YAML illisible ({reason})")) from None
+        return yaml.compose(content, yaml_text.LOADER)
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 1
+        raise CitadelleError(
+            refusal(line, "YAML illisible (second &modèle de ce nom, ou « --- »)")
+        ) from None
 
 
 def parse(content: str) -> Catalog:
@@ -187,6 +194,21 @@ def _setting(value: str) -> str:
     return found
 
 
+def is_setting(value: str) -> bool:
+    """Tell whether the file takes a setting of this name."""
+    try:
+        return bool(_setting(value))
+    except ValueError:
+        return False
+
+
+def _libc(encoding: str, value: str) -> str:
+    if found := locales.libc(value.replace("-", "_", value[2:3] == "-"), encoding):
+        return found
+    known = ", ".join(locales.SHIPPED.get(encoding, ("", ("C",)))[1])
+    raise ValueError(f"« {value} » : en {encoding}, la libc a {known} ; sinon « locale » (ICU)")
+
+
 def _line(node: Node) -> int:
     return int(node.start_mark.line) + 1
 
@@ -278,6 +300,7 @@ class _Reader:
                 "owner": _one(_role_name),
                 "encoding": _one(_encoding),
                 "locale": _one(_locale),
+                **dict.fromkeys(LIBC, lambda value: value),
                 "extensions": partial(self.each, _extension),
                 "settings": self._settings,
                 "pool_mode": _one(lambda word: spelling.chosen(word, ("transaction", "session"))),
@@ -288,6 +311,8 @@ class _Reader:
                 "servers": partial(self.each, self._server),
             },
         )
+        libc = partial(_libc, found.get("encoding", "UTF8"))
+        found |= {word: _scalar(libc, found[word]) for word in LIBC if word in found}
         audited = tuple(
             (t, rights) for word, rights in AUDITED.items() for t in found.pop(word, ())
         )
@@ -310,10 +335,16 @@ class _Reader:
                 "list_databases": _one(_yes),
                 "ldap": _one(_yes),
                 "dba": _one(_yes),
+                "settings": self._settings,
             },
         )
         found.setdefault("group", _scalar(str, key).startswith("+"))
-        return Role(_scalar(_role_name, key), **found, line=_line(key))
+        # Without its groups, a role that has profiles of its own is free of their networks.
+        free = found.get("databases") and not found.get("networks")
+        limits = ("networks", "expires", "connection_limit", *(["groups"] if free else []))
+        named = ((_spelt(str(word.value)), _line(word)) for word, _ in _pairs(node))
+        blank = tuple(one for one in named if one[0] in limits and found.get(one[0], ()) == ())
+        return Role(_scalar(_role_name, key), **found, blank=blank, line=_line(key))
 
     def _settings(self, node: Node) -> Pairs:
         def read(key: Node, value: Node) -> tuple[str, str]:
@@ -347,8 +378,12 @@ def _having(word: str, key: Node, found: dict[str, Any]) -> dict[str, Any]:
     return found
 
 
+def _spelt(key: str) -> str:
+    return spelling.folded(key).replace("-", "_").replace(" ", "_")
+
+
 def _known(known: Collection[str], written: str) -> str:
-    if (word := spelling.folded(written).replace("-", "_").replace(" ", "_")) in known:
+    if (word := _spelt(written)) in known:
         return word
     if re.search("pass|secret", word):
         raise ValueError("aucun secret dans ce fichier : « invoke db.password » donne le sien")

@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
 from citadelle.model import spelling
 from citadelle.model.located import Machine
@@ -140,6 +141,8 @@ def load(file: Path) -> Places:
 
 def parse(text: str) -> Places:
     """Return what a text describes; raise CitadelleError as :func:`load` does."""
+    if problem := yaml_text.problem(text):
+        raise CitadelleError(refusal(*problem))
     try:
         found = yaml.load(text, _Loader)  # noqa: S506  # a SafeLoader
     except yaml.YAMLError as error:

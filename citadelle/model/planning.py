@@ -15,6 +15,7 @@ BACKUP_TYPES = {"complète": "full", "différentielle": "diff", "incrémentale":
 # From here on, words are as `folded` leaves them.
 TYPES = {folded(word): kind for word, kind in BACKUP_TYPES.items()} | {"incrementielle": "incr"}
 TYPES |= {kind: kind for kind in BACKUP_TYPES.values()}
+TYPES |= {"differential": "diff", "incremental": "incr"}
 CLOCK = r"(?P<hour>\d{1,2}) ?([h:]|heures?) ?(?P<minute>\d{2})?(:(?P<second>\d{2}))?"
 WEEKLY = rf"(le |chaque |tous les )?(?P<day>{'|'.join(DAYS)})s?"
 APPOINTMENT = re.compile(

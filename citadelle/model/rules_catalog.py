@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.model import directory, quoting, tuning
-from citadelle.model.catalog import Database, Profile, Role, refusal
+from citadelle.model.catalog import SHARED, Database, Profile, Role, refusal
 from citadelle.model.settings import KINDS, Settings
 from citadelle.model.topology import PG_RESERVED, Topology
 from citadelle.model.variables import WORKLOAD_DATABASES
@@ -57,6 +57,8 @@ def _database(s: Settings, database: Database) -> Iterator[str]:
         yield "SQL_ASCII ne se trie qu'avec « locale: C »"
     elif database.encoding not in ("", "UTF8") and database.locale == "C.UTF-8":
         yield f"C.UTF-8 ne va pas avec l'encodage {database.encoding} : « locale: C »"
+    if database.locale and database.lc_collate:
+        yield "« locale » (ICU) ou « lc_collate » (libc), pas les deux"
     roles = (r.name for r in s.catalog.roles if database.name in dict(r.databases))
     if database.encoding not in ("", "UTF8") and not "".join((database.name, *roles)).isascii():
         # Their names are shared by all databases, in no encoding (PostgreSQL manual, 23.3.3).
@@ -127,7 +129,7 @@ def _memberships(s: Settings, role: Role) -> Iterator[str]:
 def _derived(s: Settings) -> Iterator[str]:
     """Yield the roles that bear the name of one that comes with a database."""
     catalog = s.catalog
-    taken = {one.holder(p) for one in catalog.databases for p in (Profile.READ, Profile.WRITE)}
+    taken = {one.holder(p) for one in catalog.databases for p in SHARED}
     taken |= {name for role in catalog.roles for name in {*catalog.accounts(role)} - {role.name}}
     for role in catalog.roles:
         if role.name in taken:

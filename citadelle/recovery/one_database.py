@@ -18,7 +18,8 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import declared, extensions, transfer
+from citadelle.databases import comparison, declared, extensions, transfer
+from citadelle.databases.source import Source
 from citadelle.databases.state import DATABASE
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import literal
@@ -108,11 +109,12 @@ def _carry(copy: Copy, name: str, steps: Steps) -> int:
     if copy.sql(HAS_CRON, name).strip():
         _write(copy, JOBS, copy.sql(READ_JOBS, name))
         copy.sql("DROP EXTENSION pg_cron;", name)
-    source = transfer.Source(copy.name, name, s.postgres_user, port=s.pg_port)
+    source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
     with steps.step("Base recopiée dans le cluster, et vérifiée") as tell:
         done = transfer.copy(cluster, source, replace(s.catalog.database(name), name=STAGING), tell)
     counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
     console.print(plain(" ".join((counts, *done.notes))))
+    console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
     oid = int(swap_.outside(of(cluster, name).ask, STAGING)["oid"])
     _write(copy, CARRIED, str(oid))
     return oid

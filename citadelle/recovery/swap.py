@@ -126,7 +126,7 @@ class Swap:
         if any(grant[0] == suffixed(one.owner, READER) for grant in accesses["grants"]):
             roles[suffixed(one.owner, READER)] = Profile.READ
         for role in roles.keys() & found.roles.keys():
-            sql += declared.rights(one.owner, role, writes=roles[role] is Profile.WRITE)
+            sql += declared.granted(one.owner, role, roles[role])
         self.ask(sql, other)
 
     def _accesses(self, wanted: Outside, found: state.State) -> Iterator[str]:

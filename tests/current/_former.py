@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -67,6 +68,13 @@ class Former:
         place = ("--host=/tmp", f"--port={PORT}", "--username=postgres", DATABASE)
         said = engine.execute(self._container, "pg_dump", *options, *place)
         return "\n".join(line for line in said.splitlines() if not line.startswith("\\"))
+
+    def dump(self, program: str, *options: str) -> bytes:
+        """Return what pg_dump or pg_dumpall writes."""
+        place = ("--host=/tmp", f"--port={PORT}", "--username=postgres")
+        return subprocess.check_output(
+            engine.command("exec", self._container, program, *place, *options)
+        )
 
     def admit(self) -> None:
         """Have an application write from now on."""

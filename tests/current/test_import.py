@@ -111,6 +111,7 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
     assert "(absente)" in early.stderr
     with connect.connection(arena, "rw") as connection:
         connection.execute(former.schema())
+    former.sql(f"CREATE VIEW oubliee AS SELECT; ALTER DATABASE {DATABASE} SET app.site = 'nord';")
     former.admit()
 
     begun = _import(arena, "--source", DATABASE)
@@ -125,12 +126,15 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
     done = _import(arena, "--finish")
 
     assert done.returncode == 0, done.stderr
+    assert "Absents ici : VIEW public.oubliee." in done.stdout
+    assert "Lignes" not in done.stdout, "every table is counted, and has the same rows"
     leader = Patroni(arena).require_leader()
     here = run_sql(arena.topology, leader, ROWS, database=arena.settings.app_database)
     assert here.strip() == former.sql(ROWS)
     assert former.sql("SELECT count(*) FROM pg_replication_slots;") == "0"
     with connect.connection(arena, "rw") as connection:
         connection.execute("INSERT INTO patients (nom) VALUES ('ici')")
+        assert connection.execute("SHOW app.site").fetchone() == ("nord",)
 
 
 def test_what_stops_is_told(arena: Cluster, former: Former) -> None:

@@ -18,7 +18,7 @@ from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, dropping, transfer
-from citadelle.databases.transfer import Source
+from citadelle.databases.source import Source
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster

@@ -27,7 +27,7 @@ from citadelle.prove.audit.control import Control
 AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("TLS et ports", tls.CONTROLS),
     ("Certificats", certificates.CONTROLS),
-    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.DIRECTORY)),
+    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.DIRECTORY, people.LIMITS)),
     ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.CONTROLS),
     ("PostgreSQL : rôles et droits", (*roles.CONTROLS, people.ADMINISTRATION)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),

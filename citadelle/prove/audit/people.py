@@ -72,6 +72,11 @@ def _administrators(cluster: Cluster) -> Finding:
     return judged((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
 
 
+def _limits(cluster: Cluster) -> Finding:
+    faults = (why for _, why in cluster.settings.declared.unlimited())
+    return judged(faults, "aucune valeur vide", "cat databases.yml")
+
+
 DIRECTORY = Control(
     "PG-07",
     "L'annuaire ne juge que les rôles déclarés, en TLS vérifié",
@@ -84,3 +89,4 @@ ADMINISTRATION = Control(
     ("Manuel PostgreSQL 17, 21.5",),
     _administrators,
 )
+LIMITS = Control("PG-08", "Aucune limite d'un rôle n'est levée par une valeur vide", (), _limits)

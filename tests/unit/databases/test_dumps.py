@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.databases import dropping, dump_text, loading
+from citadelle.databases import dropping, dump_files, dump_text, loading
 from citadelle.databases.dump_rewrite import Rewriter, Roles
 from citadelle.databases.dump_survey import Survey
 from citadelle.model.quoting import unlisted
@@ -138,7 +138,7 @@ def test_the_database_is_declared_as_the_dump_says():
     """Names are read in the dump's encoding; a setting that the file refuses is not written."""
     text = (
         "SET client_encoding = 'LATIN9';\n"
-        "CREATE DATABASE \"Été\" WITH ENCODING = 'LATIN9' LC_COLLATE = 'fr_FR@euro';\n"
+        "CREATE DATABASE \"Été\" WITH ENCODING = 'LATIN9' LOCALE = 'fr_FR@euro';\n"
         "ALTER DATABASE \"Été\" SET search_path TO '$user', 'Soins, \"24\"';\n"
         "ALTER DATABASE \"Été\" SET session_preload_libraries TO 'x';"
     )
@@ -147,7 +147,53 @@ def test_the_database_is_declared_as_the_dump_says():
     assert survey.name == "Été"
     assert loading.declaration(survey.name, survey) == {
         "encoding": "LATIN9",
-        "locale": "fr-FR",
+        "lc_collate": "fr_FR.ISO-8859-15",
         "settings": {"search_path": '$user, "Soins, ""24"""'},
     }
-    assert unlisted(survey.settings["search_path"]) == ["$user", 'Soins, "24"']
+    assert unlisted(survey.inventory.settings[""]["search_path"]) == ["$user", 'Soins, "24"']
+
+
+DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'été\n€ œ';{END}"
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        DUMP.encode("utf-8-sig"),
+        DUMP.replace("\n", "\r\n").encode(),
+        DUMP.replace("\n", "\r\n").encode("utf-16"),
+        f"\ufeff{DUMP}".encode("utf-16-be"),
+        DUMP.replace("UTF8", "WIN1252").encode("utf-16"),
+        DUMP.encode().decode("cp850").replace("\n", "\r\n").encode("utf-16"),
+        DUMP.encode().decode("cp437").encode("utf-16"),
+    ],
+    ids=range(7),
+)
+def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
+    """PowerShell takes UTF-8 for the console's code page."""
+    (path := tmp_path / "x.sql").write_bytes(data)
+
+    assert dump_files.kind(path) is dump_files.Kind.DUMP
+    assert b"".join(dump_files.lines(None, "", path, lambda _: None)).decode() == DUMP
+
+
+@pytest.mark.parametrize(
+    ("data", "said"),
+    [
+        (
+            DUMP.replace("UTF8", "WIN1252").encode("cp1252").decode("cp850").encode("utf-16"),
+            "accents",
+        ),
+        ("PGDMP\1".encode("utf-16"), "archive"),
+        (DUMP.encode("utf-16")[:-1], "tronqué"),
+        (DUMP.removesuffix(END).encode(), "tronqué"),
+        (b"", "vide"),
+    ],
+    ids=range(5),
+)
+def test_a_damaged_file_is_no_script(tmp_path, data, said):
+    """Even on request."""
+    (path := tmp_path / "x.sql").write_bytes(data)
+
+    with pytest.raises(CitadelleError, match=said):
+        dump_files.kind(path, script=True)

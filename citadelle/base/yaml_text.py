@@ -1,0 +1,53 @@
+"""YAML that an operator typed: its errors in French, and no alias that expands without bound."""
+
+from __future__ import annotations
+
+import yaml
+
+LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+# What aliases may repeat in all: 500 databases that each merge a model of 50 keys.
+REPEATED, DEPTH = 60_000, 40
+# By some words of the parser's.
+REASONS = {
+    "mapping values": "« : » de trop, ou ligne mal alignée ; mettez la valeur entre apostrophes",
+    "expected ':'": "il manque « : » et une espace après la clé",
+    "expected ','": "« ] », « } » ou virgule qui manque",
+    "end of stream": "guillemet ou apostrophe jamais fermé",
+    "cannot start any token": "une valeur qui commence ainsi se met entre apostrophes",
+    "escape": "« \\ » entre guillemets : prenez des apostrophes",
+    "": "ligne mal alignée, ou valeur à mettre tout entière entre apostrophes",
+}
+
+
+def problem(text: str) -> tuple[int, str] | None:
+    """Return the line and the reason, in French, for which a text must not be loaded."""
+    try:
+        return _oversized(text)
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        line = mark.line + 1 if mark else 1
+        tab = "\t" in "".join(text.splitlines()[line - 1 : line])
+        reason = next(said for words, said in REASONS.items() if words in str(error))
+        return line, f"YAML illisible ({'tabulation : mettez des espaces' if tab else reason})"
+
+
+def _oversized(text: str) -> tuple[int, str] | None:
+    sizes: dict[str | None, int] = {}
+    opened: list[tuple[str | None, int]] = []
+    repeated = 0
+    for written, event in enumerate(yaml.parse(text, LOADER)):
+        line = event.start_mark.line + 1 if event.start_mark else 1
+        if isinstance(event, yaml.AliasEvent):
+            if event.anchor not in sizes:
+                return line, f"YAML illisible (*{event.anchor} : aucun modèle entier de ce nom)"
+            repeated += sizes[event.anchor]
+        elif isinstance(event, yaml.ScalarEvent):
+            sizes[event.anchor] = 1
+        elif isinstance(event, yaml.CollectionStartEvent):
+            opened.append((event.anchor, written + repeated))
+        elif isinstance(event, yaml.CollectionEndEvent):
+            anchor, start = opened.pop()
+            sizes[anchor] = written + repeated - start
+        if repeated > REPEATED or len(opened) > DEPTH:
+            return line, "trop de modèles (*nom) ou de niveaux imbriqués : écrivez-les à plat"
+    return None

@@ -1,0 +1,149 @@
+"""`invoke db.load` of a whole server: its roles, each database in turn, then their declaration."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from contextlib import closing
+
+from invoke.exceptions import Exit
+
+from citadelle.apply import executor, planning
+from citadelle.apply.node_restart import Roll
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain, printable
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import run_sql
+from citadelle.commands.shared import confirm, warn
+from citadelle.databases import (
+    accounts,
+    declared,
+    dumpall_text,
+    loader,
+    loading,
+    transfer,
+    unfinished,
+)
+from citadelle.databases.dump_survey import Survey
+from citadelle.databases.dumpall_plan import Plan
+from citadelle.databases.filling import Filling, Lines, Outcome, Tell
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import Database
+from citadelle.model.cluster import Cluster
+from citadelle.model.quoting import literal
+from citadelle.model.rules_catalog import SYSTEM_DATABASES
+
+MARKED = "FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = {}"
+SETTINGS = "SELECT lower(name), context = 'user' FROM pg_settings;"
+
+
+class Load:
+    """One run. Its roles bear a mark until the end: run again, it takes them for its own."""
+
+    def __init__(self, cluster: Cluster, lines: Callable[[Tell], Lines], command: str) -> None:
+        self.cluster, self.topology, self.lines, self.command = (
+            cluster,
+            cluster.topology,
+            lines,
+            command,
+        )
+        self.leader = Patroni(cluster).require_leader()
+        self.mark = f"Citadelle : pg_dumpall {hashlib.sha256(command.encode()).hexdigest()[:16]}"
+        self.marked = MARKED.format(literal(self.mark))
+        loader.clear(self.topology, self.leader)
+        self.there = declared.look(self.topology, self.leader)
+
+    def run(self, *, yes: bool) -> None:
+        """Say what is left behind, load the rest; exit 1 when a database was left."""
+        with Steps().step("Lecture du pg_dumpall") as tell, closing(self.lines(tell)) as sql:
+            server = dumpall_text.Server.of(sql)
+        wanted = [d for d in server.databases if d.name not in SYSTEM_DATABASES or d.holds_data]
+        refused = {one.name: why for one in wanted if (why := self._refusal(one))}
+        known = dict(row.split("|") for row in self._sql(SETTINGS).split())
+        used = {name for one in server.roles.values() for name in one.settings}
+        own = frozenset(n for n in used if known.get(n, "t" if "." in n else "") == "t")
+        plan = Plan(
+            self.cluster.settings, server, [d for d in wanted if d.name not in refused], own
+        )
+        left = [*(f"base {name} : {why}" for name, why in refused.items()), *plan.left()]
+        warn(f"Non repris, {one}" for one in left)
+        future = self._checked(plan)
+        if refused and not yes:
+            confirm("Tapez « oui » pour charger le reste : ", "oui", "Rien n'a été chargé.")
+        self._fill(plan, future)
+        self._open(plan)
+        if refused:
+            raise Exit(f"Bases non reprises : {', '.join(map(printable, refused))}.", code=1)
+
+    def _sql(self, sql: str) -> str:
+        return run_sql(self.topology, self.leader, sql)
+
+    def _done(self, name: str) -> Outcome | None:
+        found = unfinished.find(self.topology, self.leader, name, self.command)
+        return Outcome(**found) if found else None
+
+    def _refusal(self, one: Survey) -> str:
+        if one.name in (*self.there.databases, *self.cluster.settings.databases):
+            return (
+                "" if self._done(one.name) else "ce nom est pris (--source et --base la renomment)"
+            )
+        try:
+            catalog_edit.added(self.cluster, one.name, loading.declaration(one.name, one))
+            Filling(self.topology, self.leader, Database(one.name), one).check()
+        except CitadelleError as error:
+            return " ; ".join(str(error).split("\n  ")[1:]) or str(error)
+        return ""
+
+    def _checked(self, plan: Plan) -> Cluster:
+        """Return the cluster as it will be declared; CitadelleError if it could not be."""
+        if not (plan.taken or plan.roles):
+            raise CitadelleError("Rien à charger.")
+        todo = [one for one in plan.taken if not self._done(one.name)]
+        ours = {*self._sql(f"SELECT rolname {self.marked};").splitlines()}
+        if taken := sorted({*plan.roles, *map(plan.owner, todo)} & self.there.roles.keys() - ours):
+            raise CitadelleError(
+                f"Ces rôles existent déjà ici : {', '.join(taken)}. Rien n'est chargé : "
+                "renommez-les à la source, ou prenez une base à la fois (--source NOM)."
+            )
+        future = catalog_edit.extended(self.cluster, plan.databases(), plan.declared_roles())[1]
+        if future.settings.declared != self.cluster.settings.declared:
+            declared.check(future.topology, self.leader)
+            planning.refuse_pending(self.cluster)
+        transfer.require_room(self.topology, sum(one.size for one in todo))
+        for one in todo:
+            target = future.settings.catalog.database(one.name)
+            warn(
+                f"{one.name} : {said}"
+                for said in loading.announced(self.topology, self.leader, target, one)
+            )
+        return future
+
+    def _fill(self, plan: Plan, future: Cluster) -> None:
+        if plan.roles.keys() - self.there.roles.keys():
+            self._sql(f"{accounts.UNSEEN}{plan.creation(self.mark)}")
+        with Steps().step("Chargement des bases") as tell, closing(self.lines(tell)) as sql:
+            for one, (_, dump) in zip(plan.server.databases, dumpall_text.parts(sql), strict=False):
+                if dump and one in plan.taken and not self._done(one.name):
+                    console.print(plain(f"    {one.name}"))
+                    target = future.settings.catalog.database(one.name)
+                    work = Filling(self.topology, self.leader, target, one, command=self.command)
+                    work.family = plan.roles.keys()
+                    loading.load(work, dump, tell)
+
+    def _open(self, plan: Plan) -> None:
+        cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
+        executor.online(Roll(cluster))
+        for one in plan.taken:
+            if not (outcome := self._done(one.name)):
+                raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")
+            warn(outcome.notes)
+            console.print(plain(outcome.shown(one.name)), soft_wrap=True)
+            if (owner := plan.owner(one)) not in plan.roles:
+                console.print(
+                    plain(f"« {owner} » attend son mot de passe : « invoke db.password ».")
+                )
+        self._sql(f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec")
+        for one in plan.taken:
+            unfinished.forget(self.topology, self.leader, one.name)
+        warn(["Un dump n'a pas pg_hba.conf : donnez aux rôles leurs networks (databases.yml)."])
+        console.print("« invoke db.show NOM » donne les adresses.")

@@ -1,0 +1,111 @@
+"""What a database has at its source and not here, or has otherwise; in French. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from citadelle.base.numbers import count, quantity
+from citadelle.model import locales
+
+# Names on one line, which then gives their number.
+NAMED = 20
+EVERYBODY = ""
+
+
+@dataclass
+class Inventory:
+    """One database. ``options`` are CREATE DATABASE's; what a source does not say is absent."""
+
+    options: dict[str, str] = field(default_factory=dict)
+    # With their owners.
+    objects: dict[str, str] = field(default_factory=dict)
+    # Who, and what.
+    rights: set[tuple[str, str]] = field(default_factory=set)
+    # By role.
+    settings: dict[str, dict[str, str]] = field(default_factory=dict)
+    rows: dict[str, int] = field(default_factory=dict)
+
+    def settings_of(self, role: str) -> dict[str, str]:
+        """Return those of a role's sessions."""
+        return self.settings.get(EVERYBODY, {}) | self.settings.get(role, {})
+
+
+def order(options: Mapping[str, str]) -> dict[str, str]:
+    """Return a database's encoding, sort order and character classes, each in one spelling."""
+    encoding, provider = options.get("ENCODING", ""), options.get("LOCALE_PROVIDER", "libc")
+    collate, ctype = (
+        options.get(key, options.get("LOCALE", "")) for key in ("LC_COLLATE", "LC_CTYPE")
+    )
+    collate, ctype = (locales.libc(name, encoding) or name for name in (collate, ctype))
+    if provider != "libc":
+        collate = options.get(f"{provider.upper()}_LOCALE", collate)
+    if collate not in ("", "C", "C.UTF-8"):
+        collate = f"{collate} ({provider}) {options.get('ICU_RULES', '')}".strip()
+    found = {"Encodage": encoding, "Ordre de tri": collate, "LC_CTYPE": ctype}
+    return {name: value for name, value in found.items() if value}
+
+
+def substitutions(source: Mapping[str, str], result: Mapping[str, str]) -> Iterator[str]:
+    """Yield what `order` has otherwise, or what the source does not say."""
+    before, after = order(source), order(result)
+    if not before:
+        taken = ", ".join(after.values())
+        yield f"Sans --create, un fichier SQL ne dit ni encodage ni locale ; ici : {taken}."
+    for name, value in before.items():
+        if after.get(name) != value:
+            yield f"{name} : {after.get(name)} au lieu de {value}."
+
+
+def collations(names: Iterable[str], encoding: str) -> Iterator[str]:
+    """Yield those of a source that ICU stands for here."""
+    for name in sorted(names):
+        if (here := locales.collation(name, encoding)) != name and not locales.libc(name, encoding):
+            yield f"Collation : {here} au lieu de {name}."
+
+
+def differences(
+    source: Inventory, result: Inventory, application: tuple[str, str], ours: Collection[str] = ()
+) -> Iterator[str]:
+    """Yield them all. ``application`` is its role there, then here; ``ours`` are left out."""
+    yield from substitutions(source.options, result.options)
+    if absent := source.objects.keys() - result.objects.keys():
+        yield f"Absents ici : {_listed(absent)}."
+    moved: dict[str, list[str]] = {}
+    for name, owner in source.objects.items():
+        if owner and (now := result.objects.get(name) or owner) != owner:
+            moved.setdefault(f"{owner} à {now}", []).append(name)
+    yield from (f"De {how} : {quantity(len(names), 'objet')}." for how, names in moved.items())
+    skipped = {application[1], *ours}
+    yield from _rights("en moins", source.rights - result.rights, skipped)
+    yield from _rights("en plus", result.rights - source.rights, skipped)
+    yield from _settings(source, result, application)
+    for table, rows in source.rows.items():
+        if (here := result.rows.get(table, rows)) != rows:
+            yield f"Lignes de {table} : {count(here)} au lieu de {count(rows)}."
+
+
+def _rights(how: str, rights: set[tuple[str, str]], skipped: set[str]) -> Iterator[str]:
+    for role in sorted({role for role, _ in rights} - skipped):
+        yield f"Pour {role}, {how} : {_listed(what for who, what in rights if who == role)}."
+
+
+def _settings(source: Inventory, result: Inventory, application: tuple[str, str]) -> Iterator[str]:
+    others = sorted(source.settings.keys() - {EVERYBODY, application[0]})
+    for there, here in (application, *((role, role) for role in others)):
+        before, after = source.settings_of(there), result.settings_of(here)
+        for name in sorted(before | after if there == application[0] else source.settings[there]):
+            old, new = (found.get(name, "(défaut)") for found in (before, after))
+            if old != new:
+                yield f"Réglage {name} de {here} : {new} au lieu de {old}."
+
+
+def _listed(names: Iterable[str]) -> str:
+    found = sorted(names)
+    return " ; ".join(found[:NAMED]) + (f"… ({len(found)} en tout)" if found[NAMED:] else "")
+
+
+def verdict(found: Collection[str]) -> str:
+    """Return what a transfer ends with."""
+    head = "Comparée à sa source (objets, lignes, encodage, tri, réglages, droits)"
+    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))

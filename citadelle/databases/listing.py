@@ -1,0 +1,85 @@
+"""Every database at one look: size, accounts, connections, addresses."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from urllib.parse import quote
+
+from citadelle import pki
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import run_sql
+from citadelle.model import quoting
+from citadelle.model.catalog import Profile
+from citadelle.model.cluster import Cluster
+from citadelle.model.variables import READER
+
+QUERY = """
+SELECT jsonb_build_array(
+  (SELECT coalesce(jsonb_object_agg(datname, jsonb_build_object('size_bytes', pg_database_size(oid),
+      'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate),
+      'connections', (SELECT count(*) FROM pg_stat_activity
+        WHERE datid = d.oid AND backend_type = 'client backend'))), '{}')
+    FROM pg_database d WHERE NOT datistemplate AND datname <> 'postgres'),
+  (SELECT jsonb_object_agg(rolname, jsonb_build_object('login', rolcanlogin,
+      'expires', nullif(rolvaliduntil, 'infinity'))) FROM pg_roles));
+"""
+ABSENT = dict.fromkeys(("size_bytes", "encoding", "locale", "connections"))
+# The service, and the end of the pooler's entry.
+WAYS = {
+    "session": ("pooled", "_session"),
+    "pooled": ("pooled", ""),
+    "pooled_ro": ("pooled", "_ro"),
+    "rw": ("rw", ""),
+    "ro": ("ro", ""),
+}
+
+
+def look(cluster: Cluster) -> list[dict[str, Any]]:
+    """Return the stable interface documented in docs/bases.md, by name."""
+    s, leader = cluster.settings, Patroni(cluster).require_leader()
+    sql = f"SET timezone = {quoting.literal(s.time_zone)};{QUERY}"
+    there, roles = json.loads(run_sql(cluster.topology, leader, sql))
+    accounts: dict[str, list[dict[str, Any]]] = {}
+    for role in s.catalog.roles:
+        admin = dict.fromkeys(s.databases, "dba") if s.catalog.is_dba(role) else {}
+        for base, profile in {**admin, **s.catalog.profiles(role)}.items():
+            reader = quoting.suffixed(role.name, READER)
+            accounts.setdefault(base, []).extend(
+                {"name": name, "profile": Profile.READ if name == reader else profile}
+                | {"networks": s.catalog.networks(role), **roles[name]}
+                for name in s.catalog.accounts(role)
+                if name in roles
+            )
+    return [
+        {
+            "name": name,
+            "declared": (known := name in s.databases),
+            "owner": s.databases.get(name),
+            **there.get(name, ABSENT),
+            "pool_mode": s.catalog.database(name).pool_mode if known else None,
+            "roles": accounts.get(name, []),
+            "addresses": addresses(cluster, name, s.databases[name]) if known else {},
+        }
+        for name in sorted({*there, *s.databases})
+    ]
+
+
+def addresses(cluster: Cluster, name: str, role: str) -> dict[str, dict[str, str]]:
+    """Return each way to a database: for libpq, for a parser that takes one host, for JDBC."""
+    topology, user, found = cluster.topology, quote(role, safe=""), {}
+    tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"
+    for way, (service, suffix) in WAYS.items():
+        if service != "pooled" and cluster.settings.pooling == "strict":
+            continue
+        points = [point for point in topology.endpoints if point.service == service]
+        hosts = ",".join(f"{point.host}:{point.port}" for point in points)
+        first = f"{topology.vip or points[0].host}:{points[0].port}"
+        database = quoting.entry(name, suffix) if service == "pooled" else name
+        end = f"/{quote(database, safe='')}?{tls}"
+        found[way] = {
+            "url": f"postgresql://{user}@{hosts}{end}",
+            "one_host": f"postgresql://{user}@{first}{end}",
+            "jdbc": f"jdbc:postgresql://{hosts}{end}&user={user}",
+        }
+    return found

@@ -1,0 +1,217 @@
+"""A plain PostgreSQL's databases answer here as they did there, and go back there."""
+# the names are the test's own
+
+import gzip
+import json
+
+import psycopg
+import pytest
+
+from citadelle.prove.audit import people
+from tests.current import _former
+from tests.operator import invoke, started
+from tests.probes import audit
+
+pytestmark = pytest.mark.disruptive
+
+NAMES = """
+SET client_encoding = 'UTF8';
+CREATE EXTENSION pg_trgm;
+CREATE TABLE noms (nom text PRIMARY KEY);
+INSERT INTO noms VALUES ('_z'), ('a'), ('de Villiers'), ('Debray'), ('été'), ('Zoé');
+"""
+ANSWERS = """SELECT string_agg(nom, ',' ORDER BY nom) || upper('été') || similarity('été', 't')
+FROM noms"""
+HOME = """
+CREATE SCHEMA AUTHORIZATION {0}; SET ROLE {0};
+CREATE TABLE t (nom text COLLATE "fr_FR.utf8"); INSERT INTO t VALUES ('été');
+"""
+AT_HOME = "SELECT nom, current_setting('timezone') FROM t"
+
+
+@pytest.fixture
+def former(site):
+    """A plain server."""
+    with _former.running(site.cluster) as found:
+        yield found
+
+
+@pytest.fixture
+def load(site, tmp_path):
+    """Run db.load on some bytes."""
+
+    def run(data, *options, **more):
+        if not (path := tmp_path / "x").exists() or path.read_bytes() != data:
+            path.write_bytes(data)
+        return site.task("db.load", str(path), *options, **more)
+
+    return run
+
+
+def shown(site, *task):
+    """Return what a task says in JSON."""
+    return json.loads(invoke(site.home, *task, "--json").stdout)
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        ("euro", "ENCODING LATIN9 LOCALE 'fr_FR.ISO-8859-15'"),
+        ("us", "ENCODING UTF8 LOCALE 'en_US.UTF-8'"),
+    ],
+)
+def test_text_sorts_and_matches_as_at_the_source(site, former, load, name, options):
+    """In its clone too."""
+    former.sql(f"CREATE DATABASE {name} TEMPLATE template0 {options};")
+    expected = former.sql(NAMES + ANSWERS, name)
+    dump = former.dump("pg_dump", "--create", "--no-owner", name)
+
+    assert "0 différence" in load(dump.replace(b"fr_FR.ISO-8859-15", b"fr_FR@euro"))
+    site.task("db.clone", name, copy := f"{name}_copie")
+
+    assert expected.endswith("ÉTÉ0")
+    assert site.run(name, name, ANSWERS) == site.run(copy, copy, ANSWERS) == [(expected,)]
+
+
+def test_renamed_application_finds_its_schema_and_settings(site, former, load):
+    """From Windows by PowerShell, then cloned; what sorts otherwise is said first."""
+    former.sql(
+        "CREATE ROLE labo; CREATE DATABASE w TEMPLATE template0 ENCODING UTF8 LOCALE 'en_GB.UTF-8';"
+    )
+    former.sql(HOME.format("labo") + 'CREATE TABLE u (nom text COLLATE "en_US.utf8");', "w")
+    former.sql("ALTER ROLE labo IN DATABASE w SET timezone = 'Indian/Reunion';")
+    dump = former.dump("pg_dump", "--create", "w").replace(b"en_GB.UTF-8", b"French_France.1252")
+    dump = dump.replace(b"en_US.utf8", b"de_DE.utf8").decode("cp850").replace("\n", "\r\n")
+
+    before = load(dump.encode("utf-16"), "--database", "autre").partition("Chargement")[0]
+    site.sql("ALTER ROLE autre SET work_mem = '7MB';")
+    site.task("db.clone", "autre", "encore", "db.password", "encore", "--second")
+
+    assert "fr-FR (icu) au lieu de French_France.1252" in before
+    assert "de-DE-x-icu au lieu de de_DE.utf8" in before
+    for base, role in (("autre", "autre"), ("encore", "encore"), ("encore", "encore_2")):
+        assert site.run(base, role, AT_HOME, "pooled") == [("été", "Indian/Reunion")]
+        assert site.run(base, role, "SHOW work_mem") == [("7MB",)]
+
+
+def test_a_script_is_run_on_request_by_the_owner(site, load):
+    """Whole or not at all."""
+    script = b"/* l'editeur; */ create table t as select current_user::text as nom"
+
+    assert "--script" in load(script, code=2)
+    assert "sans COMMIT" in load(b"begin;" + script, "--script", code=2)
+    load(script, "--script", "--base", "editeur")
+
+    assert site.run("editeur", "editeur", "TABLE t") == [("editeur",)]
+    assert site.sql("SELECT datname FROM pg_database WHERE datname = 'x';") == ""
+
+
+def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
+    """Killed between two databases, it goes on; nobody gains a right."""
+    former.sql("""
+        CREATE ROLE rh LOGIN CREATEDB PASSWORD 'un'; ALTER ROLE rh SET timezone = 'Europe/Paris';
+        CREATE ROLE lecteurs;
+        CREATE ROLE "anne.d" LOGIN PASSWORD 'deux' IN ROLE lecteurs VALID UNTIL '2099-06-30 12:00';
+        SET password_encryption = md5; CREATE ROLE vieux LOGIN SUPERUSER PASSWORD 'trois';
+    """)
+    for name in ("paie", "planning", "refusee"):
+        former.sql(f"CREATE DATABASE {name} OWNER rh TEMPLATE template0 ENCODING UTF8;")
+        former.sql(HOME.format("rh") + "CREATE TABLE salaires ();", name)
+    former.sql("GRANT USAGE ON SCHEMA rh TO lecteurs; GRANT SELECT ON rh.t TO lecteurs;", "paie")
+    former.sql("CREATE EXTENSION dblink;", "refusee")
+    dump = former.dump("pg_dumpall", "--clean")
+
+    assert "tronqué" in load(dump[:-60], code=2)
+    said = load(dump, stdin="non\n", code=2)
+    assert all(word in said for word in ("dblink", "CREATEDB", "SUPERUSER", "MD5"))
+    with started(site.home, "db.load", str(tmp_path / "x"), "--yes") as first:
+        first.until("    planning")
+    assert "0 différence" in load(dump, "--yes", code=1)
+
+    site.passwords |= {"rh": "un", "anne.d": "deux"}
+    for name in ("paie", "planning"):
+        assert site.run(name, "rh", AT_HOME, "pooled_session") == [("été", "Europe/Paris")]
+    assert site.run("paie", "anne.d", "TABLE rh.t") == [("été",)]
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        site.run("paie", "anne.d", "TABLE rh.salaires")
+    with pytest.raises(psycopg.OperationalError):
+        site.run("planning", "anne.d", "SELECT")
+    ends = {one["name"]: one["expires"] for one in shown(site, "db.show", "paie")["roles"]}
+    assert ends["anne.d"].startswith("2099-06-29")
+    load(dump, "--source", "paie", "--base", "paie2")
+    assert site.run("paie2", "paie2", "TABLE t") == [("été",)]
+    audit.assert_clean(site.cluster)
+
+
+TRACED = """
+databases:
+  soins:
+    trace_reads: [public.t]
+    settings:
+      search_path: "$user", public
+roles:
+  +equipe: {settings: {timezone: America/Cayenne}}
+  lea:
+    groups: [equipe]
+    databases: {soins: read-only}
+    networks:
+      - 0.0.0.0/0
+"""
+
+
+def test_a_dump_goes_to_a_plain_server_and_comes_back(site, former, tmp_path):
+    """With nothing of the cluster's."""
+    site.apply(TRACED)
+    site.run("soins", "soins", "CREATE TABLE t AS SELECT 'été' AS nom; CREATE POLICY p ON t TO lea")
+    site.task(
+        *(task := ("db.dump", "soins", "--create", "--to", str(path := tmp_path / "s.sql.gz")))
+    )
+    text = gzip.decompress(path.read_bytes()).decode()
+
+    assert [
+        w for w in ("citadelle", "read-only", site.cluster.settings.monitoring_user) if w in text
+    ] == []
+    former.sql(text, "postgres")
+    assert former.sql("SET ROLE soins; TABLE t;", "soins") == "été"
+    assert "existe déjà" in site.task(*task, code=2)
+    site.task("db.load", str(path), "--base", "retour")
+    assert site.run("retour", "retour", "TABLE t") == [("été",)]
+
+
+def test_role_settings_come_and_go(site):
+    """A group's are its members'; a wrong one is refused with its line."""
+    site.apply(TRACED)
+    assert site.run("soins", "lea", "SHOW timezone", "pooled") == [("America/Cayenne",)]
+    site.write(TRACED.replace("America/Cayenne", "Nulle/Part"))
+    assert "ligne 8" in site.task("up", code=2)
+    site.apply(TRACED.replace("timezone: America/Cayenne", ""))
+    assert site.run("soins", "lea", "SHOW timezone") != [("America/Cayenne",)]
+
+
+def test_an_empty_limit_opens_nothing(site):
+    """Where the role is open already, as an earlier release left it, only the audit fails."""
+    site.apply(TRACED)
+    site.write(blank := TRACED.replace("- 0.0", "# - 0.0"))
+    for task in ("up", "render"):
+        assert "ligne 12" in site.task(task, code=2)
+
+    site.apply(blank.replace("networks:", ""))
+    site.apply(blank)
+    assert not people.LIMITS.check(site.cluster).ok
+
+
+def test_scripts_read_json(site):
+    """Every address of db.show lets in."""
+    site.apply(TRACED)
+    password = site.parameters("soins", "soins")["password"]
+    (one,) = [one for one in shown(site, "db.list")["databases"] if one["name"] == "soins"]
+    for forms in one["addresses"].values():
+        for form in ("url", "one_host"):
+            with psycopg.connect(forms[form], password=password) as session:
+                assert session.execute("SELECT current_database()").fetchone() == ("soins",)
+
+    assert "jdbc:postgresql://" in site.task("db.list", "db.show", "soins")
+    site.task("backup", "--kind", "full")
+    assert shown(site, "backup.list")["backups"][-1]["kind"] == "full"
+    assert all(one["days_left"] > 0 for one in shown(site, "certs.list")["certificates"])
+    assert {one["urgency"] for one in shown(site, "doctor")["advice"]} <= {"now", "soon", "later"}

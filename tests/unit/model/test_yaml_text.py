@@ -1,0 +1,42 @@
+"""What no reader of YAML should be given."""
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.model import catalog_file, places
+
+LEVELS = (f"  a{n}: &a{n} {{<<: [{', '.join([f'*a{n - 1}'] * 9)}]}}\n" for n in range(1, 12))
+MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
+
+
+@pytest.mark.parametrize("parse", [catalog_file.parse, places.parse])
+@pytest.mark.parametrize("text", [MERGES, "a: &a {<<: *a}", "[" * 10**5], ids=range(3))
+def test_without_bound(parse, text):
+    """Refused before it is expanded."""
+    with pytest.raises(CitadelleError, match=r"ligne \d+ : .*modèle"):
+        parse(text)
+
+
+@pytest.mark.parametrize("end", ["", "\n", "  # l'ordre\n", "\r\n"])
+def test_search_path_as_postgresql_writes_it(end):
+    """Quotes included."""
+    found = catalog_file.parse(
+        f'roles:\n  a:\n    settings:\n      search_path: "$user", "Soins"{end}'
+    )
+
+    assert found.roles[0].settings == (("search_path", '"$user", "Soins"'),)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "networks: ",
+        "networks: []",
+        "Networks: ''",
+        "expires: ~",
+        "groups: [], databases: {app: ro}",
+    ],
+)
+def test_empty_limits_are_noted(keys):
+    """However they are spelt."""
+    assert len([*catalog_file.parse(f"roles: {{a: {{{keys}}}}}").unlimited()]) == 1

@@ -70,7 +70,13 @@ class Load:
         future = self._checked(plan)
         if refused and not yes:
             confirm("Tapez « oui » pour charger le reste : ", "oui", "Rien n'a été chargé.")
-        self._fill(plan, future)
+        try:
+            self._fill(plan, future)
+        except CitadelleError as error:
+            raise CitadelleError(
+                f"{error}\nCorrigez cette base dans le fichier, ou ôtez-l'en, puis relancez : les "
+                "précédentes sont gardées, et seront ouvertes à la fin."
+            ) from None
         self._open(plan)
         if refused:
             raise Exit(f"Bases non reprises : {', '.join(map(printable, refused))}.", code=1)
@@ -99,6 +105,10 @@ class Load:
         if not (plan.taken or plan.roles):
             raise CitadelleError("Rien à charger.")
         todo = [one for one in plan.taken if not self._done(one.name)]
+        if kept := ", ".join(one.name for one in plan.taken if one not in todo):
+            warn(
+                [f"Déjà chargées, d'après le fichier d'alors : {kept} (« invoke db.drop » sinon)."]
+            )
         ours = {*self._sql(f"SELECT rolname {self.marked};").splitlines()}
         if taken := sorted({*plan.roles, *map(plan.owner, todo)} & self.there.roles.keys() - ours):
             raise CitadelleError(
@@ -142,8 +152,8 @@ class Load:
                 console.print(
                     plain(f"« {owner} » attend son mot de passe : « invoke db.password ».")
                 )
-        self._sql(f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec")
-        for one in plan.taken:
-            unfinished.forget(self.topology, self.leader, one.name)
+        unmarked = f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec\n"
+        notes = "".join(unfinished.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
+        self._sql(f"BEGIN;\n{unmarked}{notes}COMMIT;")
         warn(["Un dump n'a pas pg_hba.conf : donnez aux rôles leurs networks (databases.yml)."])
         console.print("« invoke db.show NOM » donne les adresses.")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from invoke.context import Context
 from invoke.tasks import task
@@ -59,7 +59,7 @@ def db_load(
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.commands import dumpall
-    from citadelle.databases import dump_files, dumpall_text
+    from citadelle.databases import dump_files
     from citadelle.databases.dump_files import Kind
 
     with operator(AGAIN), alone("db.load"):
@@ -82,42 +82,39 @@ def db_load(
         identity = ["load", str(path.resolve()), path.stat().st_mtime_ns, owner]
         command = json.dumps(identity + ([source] if source else []))
         if whole:
-            dumpall.Load(cluster, lines, command).run(yes=yes)
+            # The file may be corrected after a database has failed.
+            dumpall.Load(cluster, lines, json.dumps(["dumpall", str(path.resolve())])).run(yes=yes)
             return
-        chosen = dumpall_text.one_database(lines, source) if source else lines
-        _load(
-            cluster,
-            chosen,
-            command,
-            (base, source or path.resolve().name.partition(".")[0]),
-            owner,
-            script=script,
-        )
+        _load(cluster, lines, command, _Asked(path, base, owner, source, script))
 
 
-def _load(
-    cluster: Cluster,
-    lines: Callable[[Tell], Lines],
-    command: str,
-    names: tuple[str, str],
-    owner: str,
-    *,
-    script: bool,
-) -> None:
-    """Load one database, under the first name; else under its own, or else the second."""
+class _Asked(NamedTuple):
+    path: Path
+    base: str
+    owner: str
+    source: str
+    script: bool
+
+
+def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked: _Asked) -> None:
+    """Load one database."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import loading, unfinished
+    from citadelle.databases import dumpall_text, loading, unfinished
     from citadelle.databases.dump_survey import Survey
     from citadelle.databases.filling import Filling
 
+    path, base, owner, source, script = asked
     topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
     keys: dict[str, object] = {"owner": named(owner) if owner else ""}
     # Before a long reading.
-    if (base := names[0]) and not unfinished.find(topology, leader, named(base), command):
+    if base and not unfinished.find(topology, leader, named(base), command):
         _target(cluster, leader, named(base), keys)
     with steps.step("Lecture du dump") as tell, closing(lines(tell)) as sql:
-        survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
-    name = named(base or survey.name or names[1])
+        if source:
+            survey, rank = dumpall_text.one_database(sql, source)
+        else:
+            survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
+    name = named(base or survey.name or path.resolve().name.partition(".")[0])
     if new := name not in cluster.settings.databases:
         keys |= loading.declaration(name, survey)
     if not (outcome := _resumed(cluster, leader, name, command)):
@@ -125,7 +122,8 @@ def _load(
         warn(() if script else loading.announced(topology, leader, target, survey))
         with steps.step(f"Chargement de « {plain(name)} »") as tell:
             work = Filling(topology, leader, target, survey, command=command, script=script)
-            outcome = loading.load(work, lines(tell), tell)
+            sql = dumpall_text.dump(lines(tell), rank) if source else lines(tell)
+            outcome = loading.load(work, sql, tell)
     _serve(cluster, name, keys if new else {}, outcome)
 
 

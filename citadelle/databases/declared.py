@@ -169,6 +169,8 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     former = [name for name, _ in before.get("settings", ())]
     settings = _settings(f"DATABASE {identifier(one.name)}", one.settings, former)
+    accounts = s.catalog.accounts(Role(one.owner))
+    settings += role_settings.overridden(accounts, _changed(before, one.settings), one.name)
     sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
     for profile in state.profiles(s, one):
         sql += granted(one.owner, one.holder(profile), profile)
@@ -220,6 +222,12 @@ def _settings(whose: str, settings: Pairs, former: Iterable[str]) -> str:
     return sql + "".join(f"ALTER {whose} {role_settings.assignment(*one)}" for one in settings)
 
 
+def _changed(before: Spec, settings: Pairs) -> list[str]:
+    """Return the settings that the operator has changed; none of a first declaration."""
+    known = dict(before.get("settings", ()))
+    return [name for name, value in settings if "sql" in before and known.get(name) != value]
+
+
 def _role_settings(s: Settings, one: Difference, there: Collection[str]) -> str:
     """Return SQL that sets them, for an owner's other accounts too."""
     role, former = one.key[1], [name for name, _ in one.before.get("settings", ())]
@@ -227,7 +235,8 @@ def _role_settings(s: Settings, one: Difference, there: Collection[str]) -> str:
     orders = (
         _settings(f"ROLE {identifier(n)}", one.now.get("settings", ()), former) for n in accounts
     )
-    return f"BEGIN;\n{''.join(orders)}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
+    hiding = role_settings.overridden(accounts, _changed(one.before, one.now.get("settings", ())))
+    return f"BEGIN;\n{''.join(orders)}{hiding}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
 
 
 def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:
@@ -240,6 +249,12 @@ def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]
             now, before = defaultdict(str, one.now), defaultdict(str, one.before)
             values = {"role": one.key[1], "now": now, "before": before}
             yield render.template("postgresql/role.sql.j2", **values)
+            # Even for a NOINHERIT role, which could not connect otherwise.
+            yield from (
+                f"GRANT {identifier(name)} TO {identifier(one.key[1])} WITH INHERIT TRUE;\n"
+                for name in now["member_of"]
+                if name.endswith(f":{Profile.CONNECT}")
+            )
             if {"ldap", "dba"} & {*one.now, *one.before}:
                 yield render.template("postgresql/personne.sql.j2", **values, powers=DBA_POWERS)
             yield _recorded(one.key, one.now if record else one.now | {"sql": ""})

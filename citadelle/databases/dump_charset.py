@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 import io
-from collections import Counter
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,7 +13,10 @@ from citadelle.databases.dump_text import ENCODING
 
 MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 # In which PowerShell's « > » reads pg_dump's bytes: « é » becomes « ├® ».
-CONSOLES = ("cp850", "cp437")
+CONSOLES = ("cp850", "cp437", "cp1252")
+# What « é », « è », « à », « ç » and their capitals become there; from UTF-8, then from WIN1252.
+MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
+HEAD = 1000
 AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
 
 
@@ -28,29 +31,34 @@ def console(file: io.BufferedReader[Any]) -> str:
     Raises:
         CitadelleError: for what was misread, and cannot be told back for sure.
     """
-    pages, letters, utf8 = [*CONSOLES], Counter[bool](), True
+    # By code page that fits every line: Western characters that it gives, less the others.
+    pages, damage, utf8 = dict.fromkeys(CONSOLES, 0), 0, True
     for number, line in enumerate(_text(file)):
         if not number and line.startswith(("PGDMP", "toc.dat")):
             raise CitadelleError(f"PowerShell a abîmé cette archive. {AGAIN}")
         if line.isascii():
             utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
             continue
-        pages = [page for page in pages if _is_utf8(line, page)]
-        letters[True] += sum(map(line.count, "├ÚÞΘΦ\ufffd" if not utf8 else "├"))
-        letters[False] += sum(map(line.count, "éèàÉ"))
-    if letters and pages:
-        return pages[0]
-    if letters[True] > letters[False]:
+        read = {page: _as_utf8(line, page) for page in pages}
+        pages = {page: pages[page] + _western(text) for page, text in read.items() if text}
+        damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
+    if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
+        return best
+    if damage > 0 or any(pages.values()):
         raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {AGAIN}")
     return ""
 
 
-def _is_utf8(line: str, page: str) -> bool:
+def _as_utf8(line: str, page: str) -> str:
     try:
-        line.encode(page).decode()
+        return line.encode(page).decode()
     except UnicodeError:
-        return False
-    return True
+        return ""
+
+
+def _western(text: str) -> int:
+    plain, known = (len(text.encode(codec, "ignore")) for codec in ("ascii", "cp1252"))
+    return (known - plain) - (len(text) - known)
 
 
 def _text(file: io.BufferedReader[Any]) -> Iterator[str]:
@@ -64,7 +72,9 @@ def _text(file: io.BufferedReader[Any]) -> Iterator[str]:
 def lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
     """Return a file's lines as pg_dump wrote them; those of a marked file are in UTF-8."""
     codec = marked(file)
-    crlf = file.peek(1).decode(codec or "latin1", "ignore").partition("\n")[0].endswith("\r")
+    # Of a dump only: a script's literals may mean their CRLF.
+    start = file.peek(1).decode(codec or "latin1", "ignore")
+    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD])
     found = _recoded(_text(file), page) if codec else file
     return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
 

@@ -30,6 +30,8 @@ EXISTING = (
     r"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) "
     rf"(?:IF NOT EXISTS )?({NAME})"
 )
+# From `invoke db.dump`: the roles are made beforehand.
+CREATED_ROLE = "DO 'BEGIN IF pg_catalog.to_regrole("
 # pg_dump --clean, before anything is created.
 CLEANING = r"DROP |ALTER [^(]* DROP |SELECT pg_catalog.lo_unlink"
 
@@ -182,6 +184,8 @@ class Rewriter:
 
     def _needless(self, one: Statement) -> bool:
         if one.match(f"{shapes.DATABASE}|{shapes.RESTRICT}") or re.match(shapes.TRAIL, one.text):
+            return True
+        if one.text.startswith(CREATED_ROLE):
             return True
         self.begun |= one.text.startswith("CREATE ")
         if not self.begun and one.match(CLEANING):

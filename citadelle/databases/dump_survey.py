@@ -37,6 +37,9 @@ DATABASE = (
 TRAIL = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
 RESTRICT = r"\\(?:un)?restrict \w+$"
 ROUTINE = rf"CREATE (?:FUNCTION|PROCEDURE) ({QUALIFIED})\("
+DECIDED = (
+    r"GRANT \S*(?:ALL|CREATE)|REVOKE TEMP|ALTER .* (?:CONNECTION LIMIT|IS_TEMPLATE) =|COMMENT "
+)
 ROLE_SETTING = rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"
 # One of pg_catalog's, where it is used; and one of libc's that the database makes.
 COLLATE = rf"(?:COLLATE|collation =) (?:({NAME})\.)?({NAME})"
@@ -81,6 +84,9 @@ class Survey:
     # Who is granted CONNECT, and whether PUBLIC lacks it.
     connecting: set[str] = field(default_factory=set)
     closed: bool = False
+    # The statements on the database itself that databases.yml decides instead.
+    decided: list[str] = field(default_factory=list)
+    version: int = 0
     extensions: dict[str, str] = field(default_factory=dict)
     servers: list[str] = field(default_factory=list)
     owners: set[str] = field(default_factory=set)
@@ -100,14 +106,16 @@ class Survey:
     def read(cls, lines: Iterable[bytes]) -> Survey:
         """Read a dump's lines to their end."""
         objects: dict[str, str] = {}
+        versions = [0]
 
         def heading(comment: Statement) -> None:
+            versions.extend(map(int, re.findall(r"^-- Dumped from \D+(\d+)", comment.text)))
             if said := HEADING.match(comment.text.replace('"', "")):
                 schema = f"{said[3]}.".removeprefix("-.")
                 objects[f"{said[2]} {schema}{said[1]}"] = "" if said[4] == "-" else said[4]
 
         found = cls.of(dump_text.read(lines, heading))
-        found.inventory.objects = objects
+        found.inventory.objects, found.version = objects, versions[-1]
         return found
 
     @classmethod
@@ -127,6 +135,8 @@ class Survey:
         return found
 
     def _database(self, one: Statement) -> None:
+        if one.match(DECIDED):
+            self.decided.append(one.text)
         if found := one.match(rf"CREATE DATABASE ({NAME})"):
             if self.name:
                 raise CitadelleError("Ce fichier a plusieurs bases : un pg_dump par base.")

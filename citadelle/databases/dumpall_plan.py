@@ -13,7 +13,6 @@ from zoneinfo import ZoneInfo
 from citadelle.databases import filling, loading, role_settings
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.dumpall_text import Account, Server
-from citadelle.model import catalog_file
 from citadelle.model.catalog import Profile
 from citadelle.model.quoting import identifier, literal
 from citadelle.model.rules_catalog import SYSTEM_ROLES
@@ -44,6 +43,8 @@ class Plan:
     def owner(self, one: Survey) -> str:
         """Return a database's: its former one, that of its objects, or else a new role."""
         candidates = {one.owner, *one.owners} & self.roles.keys()
+        if one.owners - candidates:  # the owner gets what the superuser had
+            candidates &= {one.owner, one.name}
         free = one.name if one.name not in self.server.roles else f"{one.name}_owner"
         return role_settings.application(one.inventory, candidates, one.owner, one.name) or free
 
@@ -64,13 +65,13 @@ class Plan:
             if name not in groups:
                 entered = (d.name for d in self._entered(name) if self.owner(d) != name)
                 keys["databases"] = dict.fromkeys(entered, str(Profile.CONNECT))
-                keys["settings"] = {k: v for k, v in one.settings.items() if self._kept(k)}
+                keys["settings"] = self._kept(one)
                 keys |= {"connection_limit": one.limit, "expires": self._last_day(one.until)}
             found[f"+{name}" if name in groups else name] = keys
         return found
 
-    def _kept(self, setting: str) -> bool:
-        return setting in self.own and catalog_file.is_setting(setting)
+    def _kept(self, one: Account) -> dict[str, str]:
+        return role_settings.portable({k: v for k, v in one.settings.items() if k in self.own})
 
     def _entered(self, name: str) -> list[Survey]:
         """Return the databases that name a role or one of its groups, and let it connect."""
@@ -116,7 +117,9 @@ class Plan:
             lost = [power for power in POWERS if power in one.attributes]
             lost += [f"membre de {group}" for group in one.groups if group not in self.roles]
             login = "LOGIN" in one.attributes
-            lost += [f"réglage {key}" for key in one.settings if not (login and self._kept(key))]
+            lost += [
+                f"réglage {key}" for key in one.settings if not (login and key in self._kept(one))
+            ]
             if login and not SCRAM.fullmatch(one.verifier):
                 lost.append("son mot de passe, absent ou en MD5 (« invoke db.password »)")
             if login and not self._entered(name):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import chain, islice
@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases import dump_survey, dump_text
 from citadelle.databases.dump_survey import QUALIFIED, Survey
 from citadelle.databases.dump_text import COMPLETE, NAME, START, Statement
-from citadelle.databases.filling import Lines, Tell
+from citadelle.databases.filling import Lines
 
 FIRST, LAST = (
     b"-- PostgreSQL database cluster dump",
@@ -103,16 +103,19 @@ def _dump(lines: Iterator[bytes]) -> Iterator[bytes]:
             return
 
 
-def one_database(lines: Callable[[Tell], Lines], name: str) -> Callable[[Tell], Lines]:
-    """Return what reads the dump of one of the file's databases."""
-    names: list[str] = []
+def one_database(lines: Iterator[bytes], name: str) -> tuple[Survey, int]:
+    """Return one of the file's databases, with its roles' own settings, and its rank."""
+    server = Server.of(lines)
+    if name not in (names := [one.name for one in server.databases]):
+        raise CitadelleError(f"Pas de base « {name} » dans ce fichier ({', '.join(names)}).")
+    one = server.databases[rank := names.index(name)]
+    settings = one.inventory.settings
+    for role in {one.owner, *one.owners, *one.grantees} & server.roles.keys():
+        settings[role] = server.roles[role].settings | settings.get(role, {})
+    return one, rank
 
-    def read(tell: Tell) -> Lines:
-        if not names:
-            names.extend(one.name for one in Server.of(lines(tell)).databases)
-        if name not in names:
-            raise CitadelleError(f"Pas de base « {name} » dans ce fichier ({', '.join(names)}).")
-        with closing(lines(tell)) as sql:
-            yield from next(islice(parts(sql), names.index(name), None))[1] or ()
 
-    return read
+def dump(lines: Lines, rank: int) -> Lines:
+    """Yield the lines of one database's dump."""
+    with closing(lines):
+        yield from next(islice(parts(lines), rank, None))[1] or ()

@@ -72,6 +72,7 @@ SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 
 """
 # Objects that a note names, when a whole dump may be the superuser's.
 NAMED = 20
+PUBLIC_CLOSED = 15
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
 
 
@@ -245,6 +246,10 @@ class Filling:
             self.survey.inventory, result, (self._former, roles.owner), ours
         )
         yield from comparison.collations(self.survey.collations, rewriter.encoding)
+        if not self.trusted:
+            yield from (f"Non repris : {text}" for text in self.survey.decided)
+        if 0 < self.survey.version < PUBLIC_CLOSED:
+            yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
 
     def _roles(self) -> Roles:
         s, found, owner = self.topology.settings, self.survey, self.target.owner

@@ -170,8 +170,9 @@ class Import:
     def _source(self, way: str = KNOWN) -> tuple[Inventory, str, list[str]]:
         """Return what `import_comparison.look` does there, with the application's role."""
         role = self.cluster.settings.databases[self.database]
-        found, owner, empty = import_comparison.look(partial(self._there, way=way), "")
+        found, owner, empty = import_comparison.look(partial(self._there, way=way), role)
         roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
+        roles |= {role} & found.settings.keys()
         return found, role_settings.application(found, roles, role, owner), empty
 
     def differences(self, *, rows: bool = False) -> list[str]:

@@ -8,7 +8,14 @@ from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import comparison, declared, dump_survey, extensions, transfer
+from citadelle.databases import (
+    comparison,
+    declared,
+    dump_survey,
+    extensions,
+    role_settings,
+    transfer,
+)
 from citadelle.databases.dump_survey import Survey
 from citadelle.databases.dump_text import Statement
 from citadelle.databases.filling import NOT_LOADED, Filling, Lines, Outcome, Tell
@@ -68,7 +75,8 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
             "la base (« invoke db.add --encoding --locale »)."
         ) from None
     settings: dict[str, str] = {}
-    for key, value in survey.inventory.settings_of(comparison.EVERYBODY).items():
+    theirs = survey.inventory.settings_of(comparison.EVERYBODY)
+    for key, value in role_settings.portable(theirs, one.encoding).items():
         with suppress(CitadelleError):  # the comparison names it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
     return {key: getattr(one, key) for key in keys} | {"settings": settings}

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 
 from citadelle.databases.comparison import Inventory
-from citadelle.model import catalog_file
+from citadelle.model import catalog_file, locales
 from citadelle.model.quoting import LISTS, identifier, listed, literal, suffixed, unlisted
 from citadelle.model.variables import READER, SECOND
 
@@ -15,11 +16,20 @@ GUARDED = """BEGIN
     {order}
   END IF;
 EXCEPTION WHEN OTHERS THEN NULL; END"""
+# Until its library is loaded, PostgreSQL cannot tell that one is for superusers.
+LIBRARIES = (
+    r"(postgis|pl(perl|python|tcl|v8|r|sh|lua)\w*|plpgsql|auto_explain|pg(?!_trgm|rst)\w+|anon)\."
+)
 # A role's own, and those that it has in one database.
 OF_ROLE = """
 SELECT coalesce(json_agg(json_build_array(datname, setconfig)), '[]')
 FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase
 WHERE setrole = (SELECT oid FROM pg_roles WHERE rolname = {});
+"""
+HIDING = r"""
+SELECT format('ALTER ROLE %I IN DATABASE %I RESET %I', rolname, datname, {})
+FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase JOIN pg_roles r ON r.oid = setrole
+WHERE rolname = {} {} \gexec
 """
 
 
@@ -35,14 +45,37 @@ def assignment(name: str, value: str) -> str:
     return f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"
 
 
+def portable(settings: Mapping[str, str], encoding: str = "") -> dict[str, str]:
+    """Return those of another server that may be set here, with the image's locales."""
+    return {
+        name: here
+        for name, value in settings.items()
+        if catalog_file.is_setting(name) and not re.match(LIBRARIES, name)
+        if (here := _locale(value, encoding) if name.startswith("lc_") else value) or not value
+    }
+
+
+def _locale(value: str, encoding: str) -> str:
+    return locales.libc(value, encoding) or locales.libc(
+        locales.icu(value).replace("-", "_"), encoding
+    )
+
+
+def overridden(roles: Collection[str], names: Collection[str], database: str = "") -> str:
+    """Return SQL that resets what roles have in a database, or in any: it hides a new value."""
+    where = f"AND datname = {literal(database)}" if database else ""
+    return "".join(
+        HIDING.format(literal(name), literal(role), where) for role in roles for name in names
+    )
+
+
 def given(role: str, database: str | None, settings: Mapping[str, str]) -> str:
     """Return SQL that gives a role, if it exists, somebody else's settings."""
     whom = f"ALTER ROLE {identifier(role)} "
     whom += f"IN DATABASE {identifier(database)} " if database else ""
     blocks = (
         GUARDED.format(name=literal(name), custom="." in name, order=whom + assignment(name, value))
-        for name, value in settings.items()
-        if catalog_file.is_setting(name)
+        for name, value in portable(settings).items()
     )
     return "".join(f"DO {literal(block)};\n" for block in blocks)
 

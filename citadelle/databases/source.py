@@ -35,7 +35,7 @@ class Source:
     port: int = 5432
     account: str = ""
     # Several dumps may run at once.
-    mark: str = field(default_factory=lambda: f"citadelle_copy {secrets.token_hex(4)}")
+    mark: str = field(default_factory=lambda: f"citadelle_copy_{secrets.token_hex(4)}")
 
     @classmethod
     def node(cls, topology: Topology, node: str, database: str) -> Source:

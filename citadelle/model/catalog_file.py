@@ -339,9 +339,8 @@ class _Reader:
             },
         )
         found.setdefault("group", _scalar(str, key).startswith("+"))
-        # Without its groups, a role that has profiles of its own is free of their networks.
-        free = found.get("databases") and not found.get("networks")
-        limits = ("networks", "expires", "connection_limit", *(["groups"] if free else []))
+        limits = ["networks", "expires", "connection_limit"]
+        limits += [] if found.get("networks") else ["groups"]  # it would be free of theirs
         named = ((_spelt(str(word.value)), _line(word)) for word, _ in _pairs(node))
         blank = tuple(one for one in named if one[0] in limits and found.get(one[0], ()) == ())
         return Role(_scalar(_role_name, key), **found, blank=blank, line=_line(key))

@@ -140,6 +140,7 @@ def test_vanished_database_returns(dpi: Cluster) -> None:
     superuser(dpi, f'DROP DATABASE "{BASE}" WITH (FORCE);')
     assert f"« {BASE} » a disparu" in invoke(dpi.home, "doctor").stdout
 
-    back_to(dpi, moment)
+    done = invoke(dpi.home, "restore", "--database", BASE, "--to", moment.isoformat(), "--yes")
+    assert (done.returncode, "0 différence" in done.stdout) == (0, True), done.stdout + done.stderr
 
     assert run(dpi, COUNT) == [(11,)]

@@ -92,6 +92,10 @@ def test_renamed_application_finds_its_schema_and_settings(site, former, load):
     for base, role in (("autre", "autre"), ("encore", "encore"), ("encore", "encore_2")):
         assert site.run(base, role, AT_HOME, "pooled") == [("été", "Indian/Reunion")]
         assert site.run(base, role, "SHOW work_mem") == [("7MB",)]
+    site.apply(
+        f"{site.home.databases.read_text()}roles:\n  encore: {{settings: {{work_mem: 9MB}}}}\n"
+    )
+    assert site.run("encore", "encore_2", "SHOW work_mem") == [("9MB",)]
 
 
 def test_a_script_is_run_on_request_by_the_owner(site, load):
@@ -110,7 +114,7 @@ def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
     """Killed between two databases, it goes on; nobody gains a right."""
     former.sql("""
         CREATE ROLE rh LOGIN CREATEDB PASSWORD 'un'; ALTER ROLE rh SET timezone = 'Europe/Paris';
-        CREATE ROLE lecteurs;
+        CREATE ROLE lecteurs; ALTER ROLE rh SET lc_time = 'fr_FR.utf8';
         CREATE ROLE "anne.d" LOGIN PASSWORD 'deux' IN ROLE lecteurs VALID UNTIL '2099-06-30 12:00';
         SET password_encryption = md5; CREATE ROLE vieux LOGIN SUPERUSER PASSWORD 'trois';
     """)
@@ -139,7 +143,7 @@ def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
     ends = {one["name"]: one["expires"] for one in shown(site, "db.show", "paie")["roles"]}
     assert ends["anne.d"].startswith("2099-06-29")
     load(dump, "--source", "paie", "--base", "paie2")
-    assert site.run("paie2", "paie2", "TABLE t") == [("été",)]
+    assert site.run("paie2", "paie2", AT_HOME) == [("été", "Europe/Paris")]
     audit.assert_clean(site.cluster)
 
 

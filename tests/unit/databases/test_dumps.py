@@ -166,8 +166,9 @@ DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'ét
         DUMP.replace("UTF8", "WIN1252").encode("utf-16"),
         DUMP.encode().decode("cp850").replace("\n", "\r\n").encode("utf-16"),
         DUMP.encode().decode("cp437").encode("utf-16"),
+        DUMP.encode().decode("cp1252").encode("utf-16"),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
     """PowerShell takes UTF-8 for the console's code page."""

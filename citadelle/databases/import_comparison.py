@@ -54,7 +54,8 @@ SELECT format('SELECT json_build_array(%L, count(*)) FROM ONLY %s', name, name) 
 """  # noqa: S608  # a number
 # Not count(*): the planner would run the application's index expressions as the superuser.
 ROWS_HERE = r"""
-SELECT format('COPY %s TO ''/dev/null''', {}::regclass) \gexec
+SELECT format('COPY %s TO ''/dev/null''', {}::regclass) AS counting \gset
+:counting;
 \echo :ROW_COUNT
 """
 PROVIDERS = {"i": "icu", "b": "builtin"}

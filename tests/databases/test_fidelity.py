@@ -89,13 +89,13 @@ def test_renamed_application_finds_its_schema_and_settings(site, former, load):
 
     assert "fr-FR (icu) au lieu de French_France.1252" in before
     assert "de-DE-x-icu au lieu de de_DE.utf8" in before
-    for base, role in (("autre", "autre"), ("encore", "encore"), ("encore", "encore_2")):
+    for base, role in (("autre", "autre"), ("encore", "encore"), ("encore", "encore_bis")):
         assert site.run(base, role, AT_HOME, "pooled") == [("été", "Indian/Reunion")]
         assert site.run(base, role, "SHOW work_mem") == [("7MB",)]
     site.apply(
         f"{site.home.databases.read_text()}roles:\n  encore: {{settings: {{work_mem: 9MB}}}}\n"
     )
-    assert site.run("encore", "encore_2", "SHOW work_mem") == [("9MB",)]
+    assert site.run("encore", "encore_bis", "SHOW work_mem") == [("9MB",)]
 
 
 def test_a_script_is_run_on_request_by_the_owner(site, load):

@@ -1,0 +1,64 @@
+"""db.load, db.dump and db.list beside the plain tools; prints ratios, and judges no time.
+
+pytest -s tests/databases/bench_transfers.py
+"""
+
+import os
+import subprocess
+import time
+
+from psycopg.conninfo import make_conninfo
+
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+from citadelle.deploy import images
+from tests import operator
+
+# Rows of 200 bytes.
+ROWS = """DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT n, repeat(md5(n::text), 6) AS note
+FROM generate_series(1, {} * 5000) AS n; ALTER TABLE t ADD PRIMARY KEY (n)"""
+
+
+def measured(argv, environment):
+    """Return a command's seconds, and the MiB of its largest process."""
+    start = time.monotonic()
+    with subprocess.Popen(argv, env=environment, stdout=subprocess.DEVNULL) as process:
+        _, code, usage = os.wait4(process.pid, 0)
+    assert code == 0, argv
+    return time.monotonic() - start, usage.ru_maxrss // 1024
+
+
+def test_bench(site, tmp_path):
+    """At 100 MB, then 1 GB, among fifty databases."""
+    site.apply("databases:\n" + "".join(f"  Base-{n:02}: {{owner: tous}}\n" for n in range(49)))
+    place = site.parameters("Base-00", "tous")
+    variables = operator.environment(site.home, PGPASSWORD=place.pop("password"))
+    shared = [f"--volume={one}:{one}" for one in (tmp_path, place["sslrootcert"])]
+    image = images.name(site.cluster.topology, "tools")
+    client = Confined(image, "host", os.getuid(), options=["--env=PGPASSWORD", *shared])
+
+    def plain(*argv):
+        line = client.argv(*argv, f"--dbname={make_conninfo(**place)}")
+        return measured(engine.command(*line), variables)[0]
+
+    def compare(reference, *task):
+        seconds, memory = measured(operator.argv(*task), variables)
+        print(
+            f"{task[0]} : {seconds:.1f} s, {memory} Mio ; {reference / seconds:.2f} de la référence"
+        )
+
+    compare(measured(operator.argv("status"), variables)[0], "db.list")
+    for megabytes, target in ((100, "Base-01"), (1000, "Base-02")):
+        site.run("Base-00", "tous", ROWS.format(megabytes))
+        plain("pg_dump", "-Fc", "-Z1", f"--file={tmp_path}/x")
+        reference = plain("pg_dump", f"--file={tmp_path}/plain.sql")
+        compare(reference, "db.dump", "Base-00", f"--to={tmp_path}/{target}.sql")
+        compare(
+            plain("pg_restore", "--clean", f"{tmp_path}/x"),
+            "db.load",
+            f"{tmp_path}/x",
+            "--base",
+            target,
+        )
+
+        assert site.run(target, "tous", "SELECT count(*) FROM t") == [(5000 * megabytes,)]

@@ -63,7 +63,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
         **{
             r: _settings(TRIED, r.settings, ())
             for r in s.catalog.roles
-            if (ROLE, r.name) in changed
+            if r.group or (ROLE, r.name) in changed
         },
     }
     for one, trial in trials.items():

@@ -26,7 +26,7 @@ from citadelle.databases.loader import LOADER
 from citadelle.databases.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, FILE, Database, Extension
-from citadelle.model.quoting import identifier, literal
+from citadelle.model.quoting import identifier, literal, unlisted
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -226,7 +226,8 @@ class Filling:
         source, known = self.survey.inventory, dict(self.target.settings)
         others = source.settings.keys() & {*roles.new, *self.family}
         homes = sorted(role for role in self.survey.owners if f"SCHEMA {role}" in source.objects)
-        if homes := [role for role in homes if role not in (self._former, *self.family)]:
+        path = unlisted(source.settings_of(self._former).get("search_path", ""))
+        if homes := [role for role in homes if role not in (self._former, *self.family, *path)]:
             self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
         sql = "".join(role_settings.given(role, LOADER, source.settings[role]) for role in others)
         return sql + role_settings.carried(source, self._former, roles.owner, LOADER, known)
@@ -247,7 +248,10 @@ class Filling:
         )
         yield from comparison.collations(self.survey.collations, rewriter.encoding)
         if not self.trusted:
-            yield from (f"Non repris : {text}" for text in self.survey.decided)
+            own = (f" TO {self._former};", f" TO {identifier(self._former)};")
+            yield from (
+                f"Non repris : {one}" for one in self.survey.decided if not one.endswith(own)
+            )
         if 0 < self.survey.version < PUBLIC_CLOSED:
             yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
 

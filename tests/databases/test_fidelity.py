@@ -144,6 +144,10 @@ def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
     assert ends["anne.d"].startswith("2099-06-29")
     load(dump, "--source", "paie", "--base", "paie2")
     assert site.run("paie2", "paie2", AT_HOME) == [("été", "Europe/Paris")]
+
+
+def test_audit_is_clean(site):
+    """With all that came above, once the plain server is gone."""
     audit.assert_clean(site.cluster)
 
 

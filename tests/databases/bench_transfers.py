@@ -5,6 +5,7 @@ pytest -s tests/databases/bench_transfers.py
 
 import os
 import subprocess
+import sys
 import time
 
 from psycopg.conninfo import make_conninfo
@@ -17,15 +18,17 @@ from tests import operator
 # Rows of 200 bytes.
 ROWS = """DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT n, repeat(md5(n::text), 6) AS note
 FROM generate_series(1, {} * 5000) AS n; ALTER TABLE t ADD PRIMARY KEY (n)"""
+# From a small process: a child's peak counts its parent's memory.
+PEAK = """import resource, subprocess, sys
+subprocess.check_call(sys.argv[1:])
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)"""
 
 
 def measured(argv, environment):
     """Return a command's seconds, and the MiB of its largest process."""
     start = time.monotonic()
-    with subprocess.Popen(argv, env=environment, stdout=subprocess.DEVNULL) as process:
-        _, code, usage = os.wait4(process.pid, 0)
-    assert code == 0, argv
-    return time.monotonic() - start, usage.ru_maxrss // 1024
+    said = subprocess.check_output([sys.executable, "-c", PEAK, *argv], env=environment)
+    return time.monotonic() - start, int(said.split()[-1]) // 1024
 
 
 def test_bench(site, tmp_path):

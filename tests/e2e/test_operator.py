@@ -55,6 +55,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "backups",
         "pending_changes",
         "silent_machines",
+        "maintenance",
         "virtual_address",
         "problems",
     }

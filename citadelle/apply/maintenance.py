@@ -113,6 +113,7 @@ def _starts(cluster: Cluster, name: str) -> tuple[status.Status, list[Action]]:
     if any(one["HostConfig"]["RestartPolicy"]["Name"] == "no" for one in inspected):
         raise CitadelleError(f"Un PRA interdit de relancer {name} : « invoke dr.failback ».")
     for one in cluster.topology.machines:
+        # systemctl exits 1 for any state but « running », and a server may have no systemd.
         if one.name == name and "stopping" in ssh.run(one, "systemctl is-system-running || true"):
             raise CitadelleError(f"{name} est en train de s'arrêter : relancez à son retour.")
     return seen, actions

@@ -224,7 +224,7 @@ def logs(container: str, since: str = "", lines: int = 0) -> str:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             timeout=PATIENCE_SECONDS,
-            check=False,
+            check=False,  # checked below, with what it said
         )
     except subprocess.TimeoutExpired:
         raise CitadelleError(

@@ -178,6 +178,7 @@ class Server:
             return
         if self.launcher.poll() is None:
             enter = ["nsenter", f"--target={self.switch}", "--net"]
+            # Between two boots, it has no link.
             subprocess.run([*enter, "ip", "link", "delete", self.name], check=False)
             os.kill(child(self.launcher.pid), signal.SIGKILL)
         self.launcher.communicate()
@@ -200,7 +201,7 @@ class Server:
             stdin=subprocess.DEVNULL,
             text=True,
             timeout=seconds,
-            check=False,
+            check=False,  # `sh` checks; `reboot` may be cut before it exits
         )
 
     def sh(self, script: str) -> str:

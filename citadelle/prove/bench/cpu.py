@@ -14,6 +14,7 @@ from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 
 # Given a root and some processes, prints the time of each one's cgroup (µs): version 1, else 2.
+# One that cannot be read prints nothing: `read` counts the lines, and says why.
 READ = r"""
 root=$1; shift
 for pid; do

@@ -16,7 +16,7 @@ def named(kind: str, cluster: str) -> list[str]:
     everything = ["--all"] if kind == "container" else []
     field = "Names" if kind == "container" else "Name"
     listed = f'{{{{.{field}}}}} {{{{.Label "{LABEL}"}}}}'
-    rows = engine.docker(kind, "ls", *everything, "--format", listed).splitlines()
+    rows = engine.cli.docker(kind, "ls", *everything, "--format", listed).splitlines()
     found = (row.partition(" ") for row in rows)
     mine = (f"{cluster}-", f"{cluster}_")
     return sorted(name for name, _, of in found if name.startswith(mine) and of in ("", cluster))

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
 from citadelle.deploy.secret_scan import GZIP, ZSTD
 
 _INDEX = "manifest.json"
@@ -74,6 +75,8 @@ def rewrite_images(saved: Path, target: Path) -> dict[str, str]:
 
 def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile, scratch: Path) -> dict[str, str]:
     images = json.loads(_read(old, _INDEX))
+    for image in images:
+        image["RepoTags"] = [*map(engine.images.short, image["RepoTags"])]
     identifiers: dict[str, str] = {}
     configurations: dict[str, bytes] = {}
     layers: dict[str, str] = {}

@@ -23,8 +23,7 @@ from citadelle.airgap.wanted import Wanted
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
-from citadelle.clients import proxies
-from citadelle.clients.confined import WRITE_ANY, Confined
+from citadelle.clients.confined import WRITE_ANY, Bind, Confined, Tmpfs
 
 SOURCES = ROOT / "docker" / "dnf"
 # Indexes of another day: what has not changed on a mirror is not fetched again.
@@ -73,12 +72,15 @@ def _container(image: str, depots: Depots, folder: Path | None) -> Confined:
         network="host",  # a mirror or a proxy may listen on this machine alone
         user=f"{os.getuid()}:{os.getgid()}",
         rights=WRITE_ANY,
-        options=[
-            *(_mount(place) for place in (CACHE, folder) if place),
-            *(f"{_mount(place)},readonly" for place in _local(depots)),
-            *_outward(),
-            *("--init", "--tmpfs=/tmp", "--tmpfs=/var/tmp", "--env=HOME=/tmp"),
+        mounts=[
+            *(Bind(str(place), str(place)) for place in (CACHE, folder) if place),
+            *(Bind(str(place), str(place), read_only=True) for place in _local(depots)),
+            *_authorities(),
+            *(Tmpfs(), Tmpfs("/var/tmp")),  # noqa: S108  # in the container
         ],
+        environment={"HOME": Tmpfs().place},
+        downloads=True,
+        init=True,
     )
 
 
@@ -93,10 +95,6 @@ def _login(repository: Repository) -> tuple[str, str] | None:
     return (found[0], found[2]) if found else None
 
 
-def _mount(place: Path, inside: str = "") -> str:
-    return f"--mount=type=bind,source={place},target={inside or place}"
-
-
 def _local(depots: Depots) -> Iterator[Path]:
     """Return the places on this machine that file:// addresses name, each once."""
     urls = [one.url for one in depots.repositories] + [one.source for one in depots.signers()]
@@ -108,9 +106,7 @@ def _local(depots: Depots) -> Iterator[Path]:
             yield place
 
 
-def _outward() -> Iterator[str]:
-    """Return docker's options that give a container this machine's proxy and authorities."""
-    yield from proxies.for_download()
+def _authorities() -> Iterator[Bind]:
     authorities = ssl.get_default_verify_paths().cafile  # SSL_CERT_FILE, or the system's
     if authorities:
-        yield f"{_mount(Path(authorities), '/etc/ssl/certs/ca-certificates.crt')},readonly"
+        yield Bind(authorities, "/etc/ssl/certs/ca-certificates.crt", read_only=True)

@@ -13,7 +13,6 @@ from citadelle.model.topology import Topology
 
 ARCHIVE, LISTING, RAW = "images.tar", "images.json", "images.partial"
 BASE = "base"
-_SECONDS = 1800
 
 
 def sources(topology: Topology, base: str) -> dict[str, str]:
@@ -40,11 +39,10 @@ def save(topology: Topology, base: str, folder: Path) -> None:
         folder.mkdir(parents=True)
         try:
             for stage, name in sources(topology, base).items():
-                engine.docker("image", "tag", name, names[stage])
-            engine.docker("save", f"--output={raw}", *names.values(), seconds=_SECONDS)
+                engine.images.tag(name, names[stage])
+            engine.images.save(names.values(), raw)
         finally:
-            if left := images.known().intersection(names.values()):
-                engine.docker("image", "rm", *left)
+            engine.images.remove(*images.known().intersection(names.values()))
         identifiers = rewrite_images(raw, folder / ARCHIVE)
         raw.unlink()
         rows = {

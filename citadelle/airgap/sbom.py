@@ -17,7 +17,6 @@ from urllib.parse import quote
 
 from citadelle.airgap import licences, lock
 from citadelle.base.files import digest
-from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.deploy import packages
 from citadelle.deploy.packages import Package
@@ -121,7 +120,7 @@ def look(image: str, name: str, identifier: str) -> Image:
     """
     inside = Confined(image, user=65534)
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
-    texts = licences.of_image(engine.command(*inside.argv("sh", "-c")))
+    texts = licences.of_image(inside.command("sh", "-c"))
     # Patroni's wheels are described by themselves, licences included.
     found = [package for package in packages.installed(image) if package.kind == "deb"]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)

@@ -207,7 +207,7 @@ def refuse_older(cluster: Cluster) -> None:
     What does not run has nothing to say.
     """
     found = containers.look(cluster)[0].values()
-    if all(container["State"]["Status"] != "running" for container in found):
+    if all(container.status != "running" for container in found):
         return
     advice = f"Quelqu'un l'a changé depuis un autre poste. {CATCH_UP}"
     if etcd_users.refuses_root(cluster):

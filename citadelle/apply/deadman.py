@@ -141,7 +141,7 @@ def timer_arguments(
 def _start(switch: Switch, pooler: str, databases: Sequence[Database], seconds: int) -> None:
     container = switch.topology.container(pooler)
     arguments = timer_arguments(switch, databases, pooler, seconds)
-    engine.docker("exec", "--detach", container, "sh", "-c", TIMER, "garde", *arguments)
+    engine.spawn(container, "sh", "-c", TIMER, "garde", *arguments)
 
 
 def _wait_armed(switch: Switch, pooler: str) -> None:

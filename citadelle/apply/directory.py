@@ -52,10 +52,9 @@ def check(cluster: Cluster, found: Plan) -> None:
         if (holder := found.observed.containers.get(f"{node}-net")) and holder.started
     }
     servers = cluster.settings.dns_servers
-    options = ["--log-driver=none", *(f"--dns={server}" for server in servers)]
     problems = {
         f"depuis {machine.name}, " if topology.several else "": Confined(
-            image, f"{cluster.name}_out", NOBODY, options=options
+            image, f"{cluster.name}_out", NOBODY, logged=False, dns=servers
         ).run(*_program(), stdin=json.dumps(asked).encode())
         for machine, image in running.items()
     }

@@ -19,7 +19,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import disks, engine, keeper
 from citadelle.clients.confined import labels, owned
 from citadelle.clients.disks import COPY, ENGINE, FORMER, RENAME, RETIRE, SWITCH, Store
-from citadelle.deploy import compose, delivery
+from citadelle.deploy import delivery
 from citadelle.deploy import disks as described
 from citadelle.deploy.disks import Move
 from citadelle.model.cluster import Cluster
@@ -70,8 +70,8 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
         return
     described.require(cluster, store, [], moves)
     present = _containers(cluster, node)
-    if running := _running(cluster, node):
-        engine.docker("stop", *running, seconds=compose.SECONDS)
+    running = _running(cluster, node)
+    engine.containers.stop(*running)
     started = _started(present)
     try:
         _copy(cluster, store, moves, tell)
@@ -83,11 +83,10 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
         # The gateway too, which was stopped before; never a server that was down to begin with.
         with suppress(CitadelleError):
             served = cluster.topology.container(node) in running
-            engine.docker("start", *(present if served else running))
+            engine.containers.start(*(present if served else running))
         raise
     keeper.hold(cluster, store.machine, stopping=True)
-    if present:
-        engine.docker("rm", "--force", *present)
+    engine.containers.remove(*present)
     for one in moves:
         _begin(cluster, store, one)
         _finish(cluster, store, one.volume)
@@ -104,19 +103,17 @@ def _containers(cluster: Cluster, node: str) -> list[str]:
 
 
 def _running(cluster: Cluster, node: str) -> list[str]:
-    names = _containers(cluster, node)
-    found = zip(names, engine.inspect("container", *names), strict=True)
-    return [name for name, one in found if one["State"]["Running"]]
+    return [one.name for one in engine.containers.find(*_containers(cluster, node)) if one.running]
 
 
-def _started(containers: Sequence[str]) -> list[str]:
-    return [one["State"]["StartedAt"] for one in engine.inspect("container", *containers)]
+def _started(containers: Sequence[str]) -> list[datetime]:
+    return [one.started for one in engine.containers.find(*containers)]
 
 
 def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> None:
     """Have a verified copy of each volume at its next place."""
     node = moves[0].node
-    engine.docker("rm", "--force", store.worker(node))
+    engine.containers.remove(store.worker(node))
     ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
     touched = [one.volume for one in moves]
     # A WAL that moves is linked from the data.
@@ -170,7 +167,7 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
         if former and (not places[former] or store.survey(places[former]).mounted):
             store.rename(places[former], volume, former, RETIRE)
         keeper.hold(cluster, store.machine, stopping=True, but=[store.name(volume)])
-        engine.docker("volume", "rm", "--force", store.name(volume))
+        engine.volumes.remove(store.name(volume))
         if "target" in record:
             store.create(volume, record["target"], labels(cluster, move=record["move"]))
     if "target" in record:
@@ -181,7 +178,7 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
     spent.append(store.name(SWITCH + volume))
     keeper.hold(cluster, store.machine, stopping=True, but=spent)
     for name in spent:
-        engine.docker("volume", "rm", "--force", name)
+        engine.volumes.remove(name)
 
 
 def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
@@ -200,7 +197,7 @@ def tidy(cluster: Cluster) -> None:
         store = disks.store(cluster, machine)
         for volume in store.places():
             if volume.startswith("gauge") and volume not in wanted and not store.users(volume):
-                engine.docker("volume", "rm", store.name(volume))
+                engine.volumes.remove(store.name(volume))
 
 
 def formers(store: Store) -> dict[str, str]:
@@ -217,7 +214,7 @@ def forget(cluster: Cluster) -> None:
         store = disks.store(cluster, machine)
         found = formers(store)
         for node in {*map(node_of, found)}:
-            engine.docker("rm", "--force", store.worker(node))
+            engine.containers.remove(store.worker(node))
         disks.delete(cluster, machine, found)
 
 
@@ -236,11 +233,10 @@ def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) 
         raise CitadelleError(f"{node} est en marche : rien à accepter.")
     confirmed([_accepted(cluster, store, volume, place) for volume, place in own.items()])
     keeper.hold(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
-    if present := _containers(cluster, node):
-        engine.docker("rm", "--force", *present)
+    engine.containers.remove(*_containers(cluster, node))
     for volume, place in own.items():
         if volume in store.places():
-            engine.docker("volume", "rm", store.name(volume))
+            engine.volumes.remove(store.name(volume))
         if place or not is_wal(volume):
             disks.add(cluster, store.machine, volume, place)
     keeper.hold(cluster, store.machine)

@@ -72,7 +72,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     """
     topology, container = cluster.topology, cluster.topology.container(node)
     # Stopped by hand: one that restarts in a loop would come back between two steps.
-    engine.docker("stop", f"--time={STOP_SECONDS}", container, seconds=2 * STOP_SECONDS)
+    engine.containers.stop(container, grace=STOP_SECONDS)
     _let_go(client, topology, node)
     # Once the quorum has let it go: until then its data may still be needed.
     wipe(cluster, node)
@@ -84,7 +84,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     ]
     start_as(cluster, node, "existing", present)
     # Its network first: a lost site's was stopped with the rest.
-    engine.docker("start", namespace.holder(topology, node), container)
+    engine.containers.start(namespace.holder(topology, node), container)
     wait_until(
         lambda: _unpromoted(client, own),
         f"{node} de retour dans le quorum",

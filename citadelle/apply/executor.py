@@ -421,7 +421,7 @@ def act(roll: Roll, batch: Sequence[Action]) -> None:
             reload.wait_shared(cluster)
         elif action.kind is Kind.REMOVE:
             removal.release_address([cluster.topology.container(action.target)])
-            engine.docker("rm", "--force", cluster.topology.container(action.target))
+            engine.containers.remove(cluster.topology.container(action.target))
         else:
             lifecycle.start_alone(cluster, action.containers)
 

@@ -73,8 +73,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
     for node in by_kind["etcd"]:
         with steps.step(f"{node} : entrée dans le quorum"):
             own = cluster.topology.services(node)
-            services = map(cluster.topology.service, own)
-            compose.run(cluster, "up", "--no-start", "--no-deps", *services)
+            compose.up(cluster, *own, alone=True, start=False)
             try:
                 etcd_member.replace(cluster, node, etcd_member.root(cluster, before.etcd))
             except BaseException:
@@ -82,7 +81,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
                 with suppress(CitadelleError):
                     etcd_member.leave(before, node)
                 with suppress(CitadelleError):
-                    engine.docker("rm", "--force", *map(cluster.topology.container, own))
+                    engine.containers.remove(*map(cluster.topology.container, own))
                 raise
     _start_copies(cluster, steps, by_kind["pg"])
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):

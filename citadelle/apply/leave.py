@@ -107,9 +107,8 @@ def _delete(whole: Cluster, node: str) -> None:
             container = whole.topology.container(name)
             # What holds a network open has nothing to save, and would not hear SIGTERM.
             if name not in whole.topology.holders:
-                stop = ("stop", f"--time={lifecycle.STOP_SECONDS}", container)
-                engine.docker(*stop, seconds=2 * lifecycle.STOP_SECONDS)
-            engine.docker("rm", "--force", container)
+                engine.containers.stop(container, grace=lifecycle.STOP_SECONDS)
+            engine.containers.remove(container)
     kept = delivery.volumes(left)
     gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
     for machine in whole.topology.machines:

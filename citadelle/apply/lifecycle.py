@@ -163,14 +163,14 @@ def prepare(
 
 
 def _running(cluster: Cluster) -> set[str]:
-    return {name for name, one in containers.look(cluster)[0].items() if one["State"]["Running"]}
+    return {name for name, one in containers.look(cluster)[0].items() if one.running}
 
 
 def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
     """Restart those whose port a killed command left closed."""
     topology = cluster.topology
     if closed := [p for p in cluster.pgbouncer if p in ran and not pgbouncer.listens(topology, p)]:
-        engine.docker("restart", *map(topology.container, closed))
+        engine.containers.restart(*map(topology.container, closed))
 
 
 def start_primary(cluster: Cluster, node: str) -> None:
@@ -199,8 +199,7 @@ def stop_postgres(cluster: Cluster) -> None:
     """Stop every PostgreSQL, the primary last: nobody takes over from it meanwhile."""
     leader = Patroni(cluster).leader()
     for nodes in ([node for node in cluster.pg if node != leader], [leader]):
-        if services := [cluster.topology.service(node) for node in nodes if node]:
-            compose.run(cluster, "stop", *services)
+        compose.project(cluster).stop(*(cluster.topology.service(node) for node in nodes if node))
 
 
 def reload_files(cluster: Cluster) -> None:
@@ -218,9 +217,7 @@ def create(cluster: Cluster) -> Steps:
     install(cluster, steps)
     delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.readers)
     with steps.step("Réseaux et conteneurs"):
-        compose.run(
-            cluster, "create", *map(cluster.topology.service, cluster.topology.container_names)
-        )
+        compose.up(cluster, *cluster.topology.container_names, start=False)
     return steps
 
 
@@ -290,8 +287,7 @@ def restart(cluster: Cluster, node: str) -> None:
     names = [
         name for name in cluster.topology.services(node) if name not in cluster.topology.holders
     ]
-    stop = f"--time={STOP_SECONDS}"
-    engine.docker("restart", stop, *(cluster.topology.container(name) for name in names))
+    engine.containers.restart(*map(cluster.topology.container, names), grace=STOP_SECONDS)
     wait_healthy(cluster)
 
 
@@ -305,18 +301,16 @@ def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None
     if spare:
         start_alone(cluster, [name for name in services if name not in spare])
     else:
-        options = ("--detach", "--no-build", "--remove-orphans")
-        compose.run(cluster, "up", *options, *map(cluster.topology.service, services))
+        compose.up(cluster, *services, orphans=False)
     cut = containers.disconnected(cluster.topology, containers.look(cluster)[0])
     if names := [name for name in cut if name in services]:
-        engine.docker("restart", *map(cluster.topology.container, names))
+        engine.containers.restart(*map(cluster.topology.container, names))
 
 
 def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
     """Bring containers to their definition, those that are not there yet too, and no others."""
     if names:
-        options = ("--detach", "--no-build", "--no-deps")
-        compose.run(cluster, "up", *options, *map(cluster.topology.service, names))
+        compose.up(cluster, *names, alone=True)
 
 
 def stop_in_order(cluster: Cluster, names: Sequence[str]) -> None:
@@ -324,7 +318,7 @@ def stop_in_order(cluster: Cluster, names: Sequence[str]) -> None:
     topology = cluster.topology
     first, last = {*names} & {*topology.nodes}, {*names} & {*topology.holders}
     for group in filter(None, (first, {*names} - first - last, last)):
-        engine.docker("stop", *map(topology.container, group), seconds=compose.SECONDS)
+        engine.containers.stop(*map(topology.container, group))
 
 
 def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:

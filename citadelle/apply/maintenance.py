@@ -110,7 +110,7 @@ def _starts(cluster: Cluster, name: str) -> tuple[status.Status, list[Action]]:
         raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
     actions = [*maintenance_plan.resume(seen, name)]
     inspected = (seen.inspected[one] for action in actions for one in action.containers)
-    if any(one["HostConfig"]["RestartPolicy"]["Name"] == "no" for one in inspected):
+    if any(one.restart_policy == "no" for one in inspected):
         raise CitadelleError(f"Un PRA interdit de relancer {name} : « invoke dr.failback ».")
     for one in cluster.topology.machines:
         # systemctl exits 1 for any state but « running », and a server may have no systemd.
@@ -134,7 +134,7 @@ def recorded(cluster: Cluster, name: str) -> Maintenance | None:
 def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
     """Wait for no node, which may need what has failed elsewhere; return what to say."""
     if names := [one for action in actions for one in action.containers]:
-        engine.docker("start", *map(cluster.topology.container, names))
+        engine.containers.start(*map(cluster.topology.container, names))
     return CitadelleError(
         f"Les nœuds de {name} sont démarrés, mais le cluster a une autre panne : voir « invoke "
         "status », puis relancez cette commande."

@@ -32,7 +32,7 @@ def old_etcd(cluster: Cluster) -> Cluster | None:
 
 def move_peers(old: Cluster, new: Cluster) -> None:
     """Tell the quorum, still on its old ports, where its members will be."""
-    compose.run(new, "up", "--detach", "--no-build", *map(new.topology.service, new.etcd))
+    compose.up(new, *new.etcd)
     etcd.wait_quorum(old)
     client = etcd.Etcd(old)
     client.login("root", new.settings.etcd_root_password.reveal())

@@ -117,7 +117,7 @@ def _start(cluster: Cluster, action: Action) -> None:
 
 def _diskless(cluster: Cluster, names: Iterable[str]) -> str | None:
     try:
-        engine.docker("start", *map(cluster.topology.container, names))
+        engine.containers.start(*map(cluster.topology.container, names))
     except CitadelleError as error:
         if engine.NO_DISK not in str(error):
             raise

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import partial
 
 import httpx
@@ -30,7 +31,6 @@ from citadelle.clients import engine, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Order
-from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import console_word
 
@@ -109,8 +109,8 @@ def _renew(
     topology = roll.cluster.topology
     containers = [topology.container(name) for name in names]
 
-    def started() -> list[str]:
-        return [one["State"]["StartedAt"] for one in engine.inspect("container", *containers)]
+    def started() -> list[datetime]:
+        return [engine.containers.get(one).started for one in containers]
 
     before = after = started()
     if action.kind is Kind.REPLACE:
@@ -122,7 +122,7 @@ def _renew(
     wanted = {*action.containers} - {*topology.holders}
     rows = zip(names, containers, before, after, strict=True)
     if left := [container for name, container, was, now in rows if name in wanted and was == now]:
-        engine.docker("restart", "-t", str(STOP_SECONDS), *left, seconds=compose.SECONDS)
+        engine.containers.restart(*left, grace=STOP_SECONDS)
 
 
 def primary(roll: Roll, node: str) -> None:
@@ -212,7 +212,7 @@ def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
             # The wait may have been long.
             if Patroni(roll.cluster).leader() == node:
                 raise CitadelleError(f"{node} vient de devenir le primaire.")
-            engine.docker("stop", gateway)
+            engine.containers.stop(gateway)
             wait_until(
                 lambda: haproxy.reads_from(balancers.routes(), node),
                 f"{node} sans lectures",
@@ -222,7 +222,7 @@ def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
     except BaseException:
         # Nothing else was touched: the replica serves again.
         with suppress(CitadelleError):
-            engine.docker("start", gateway)
+            engine.containers.start(gateway)
         raise
     roll.note(held)
 

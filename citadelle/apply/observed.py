@@ -6,7 +6,6 @@ import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
-from datetime import datetime
 from typing import Any, TypeVar
 
 from citadelle import pki
@@ -14,7 +13,7 @@ from citadelle.apply import applied
 from citadelle.apply.actions import Change
 from citadelle.apply.applied import Record
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import postgres
+from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, containers, delivery, disks, images, reloadable
@@ -131,7 +130,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         containers={
             name: _instance(one, found.get(f"{name.partition('-')[0]}-net"))
             for name, one in found.items()
-            if one["Config"]["Labels"].get("com.docker.compose.oneoff") == "False"
+            if one.lasting
         },
         files=files.result(),
         servers={node: said for node, asked in servers.items() if (said := asked.result())},
@@ -181,21 +180,19 @@ def server(cluster: Cluster, node: str) -> Server:
     return Server(said["written"] or {}, settings)
 
 
-def _instance(found: Mapping[str, Any], holder: Mapping[str, Any] | None) -> Instance:
-    labels, state = found["Config"]["Labels"], found["State"]
-    mode, _, network = found["HostConfig"]["NetworkMode"].partition(":")
+def _instance(found: engine.Container, holder: engine.Container | None) -> Instance:
     return Instance(
-        labels.get(delivery.LABEL, ""),
-        labels.get(compose.LABEL, ""),
-        found["Config"]["Image"],
-        datetime.fromisoformat(state["StartedAt"]).timestamp() if state["Running"] else None,
-        detached=mode == "container" and holder is not None and network != holder["Id"],
+        found.labels.get(delivery.LABEL, ""),
+        found.labels.get(compose.LABEL, ""),
+        found.image,
+        found.started.timestamp() if found.running else None,
+        detached=holder is not None and found.joined not in ("", holder.id),
     )
 
 
-def _images(cluster: Cluster, found: Mapping[str, Any]) -> tuple[str, tuple[str, ...]]:
+def _images(cluster: Cluster, found: containers.Found) -> tuple[str, tuple[str, ...]]:
     """Return the latest edition, be it one that another workstation built, and what it lacks."""
-    topology, used = cluster.topology, {one["Config"]["Image"] for one in found.values()}
+    topology, used = cluster.topology, {one.image for one in found.values()}
     running = images.editions(used, images.name(topology, "pod", ""))
     present = images.known(f"{cluster.name}/*")
     edition = max({images.latest_edition(topology, present), *running})

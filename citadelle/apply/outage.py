@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from citadelle.apply import removal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -20,7 +18,7 @@ def renumber_networks(cluster: Cluster, steps: Steps) -> None:
     """
     if not (networks := _renumbered(cluster)):
         return
-    attached = {one["Name"] for network in networks for one in network["Containers"].values()}
+    attached = {name for network in networks for name in network.members}
     if others := sorted(attached - {*removal.services(cluster)}):
         raise CitadelleError(
             f"Les réseaux du cluster sont à recréer, et {', '.join(others)} s'y trouve. Le cluster "
@@ -31,12 +29,8 @@ def renumber_networks(cluster: Cluster, steps: Steps) -> None:
         removal.down(cluster)
 
 
-def _renumbered(cluster: Cluster) -> list[dict[str, Any]]:
+def _renumbered(cluster: Cluster) -> list[engine.networks.Network]:
     """Return the cluster's networks whose subnet is no longer the one described."""
     wanted = {f"{cluster.name}_{name}": str(net) for name, net in cluster.topology.subnets.items()}
     names = [name for name in owned(cluster, "network") if name in wanted]
-    return [
-        network
-        for network in engine.inspect("network", *names)
-        if wanted[network["Name"]] not in {one["Subnet"] for one in network["IPAM"]["Config"]}
-    ]
+    return [one for one in map(engine.networks.get, names) if wanted[one.name] not in one.subnets]

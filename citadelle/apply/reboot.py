@@ -40,7 +40,7 @@ def remaining(cluster: Cluster, only: str = "") -> list[Machine]:
                 "« invoke machines.resume » ; pour les autres, --machine."
             )
         facts = survey.facts_of(machine)
-        if problems := " ; ".join((*hardening.latent(facts), *hardening.blocking(facts, {}))):
+        if problems := " ; ".join((*hardening.latent(facts), *hardening.blocking(facts))):
             raise CitadelleError(f"{machine.name} : {problems}. Rien n'a été touché.")
     return machines
 
@@ -100,7 +100,7 @@ def _await(roll: Roll, machine: Machine, before: str, minutes: int) -> None:
         try:
             if _boot(machine) == before:
                 return "pas encore arrêtée"
-            engine.docker("version", on=machine, seconds=ANSWER_SECONDS)
+            engine.system.info(machine, ANSWER_SECONDS)
         except CitadelleError as error:
             tell("ne répond pas encore")
             return str(error)

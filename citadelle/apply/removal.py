@@ -10,7 +10,6 @@ from citadelle.base.numbers import quantity
 from citadelle.clients import engine, keeper
 from citadelle.clients.confined import owned
 from citadelle.clients.disks import Store
-from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import HERE, Machine
 from citadelle.observe import journal
@@ -31,28 +30,25 @@ def down(cluster: Cluster) -> None:
     journal.refuse(cluster.home, "Arrêter")
     present = services(cluster)
     # Delay lines (`invoke wan`) are not compose's: they would outlive the networks that they slow.
-    if lines := owned(cluster, "container", line=None):
-        engine.docker("rm", "--force", *lines)
+    engine.containers.remove(*owned(cluster, "container", line=None))
     # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
     for names in filter(None, (postgres, *_batches(present))):
-        engine.docker("stop", *names, seconds=compose.SECONDS)
+        engine.containers.stop(*names)
     keeper.hold_everywhere(cluster, stopping=True)
-    if present:
-        engine.docker("rm", *present, seconds=compose.SECONDS)
+    engine.containers.remove(*present)
     networks = owned(cluster, "network")
     # One that another container has joined stays, as with `docker compose down`.
-    found = zip(networks, engine.inspect("network", *networks), strict=True)
-    if unused := [name for name, network in found if not network["Containers"]]:
+    if unused := [name for name in networks if not engine.networks.get(name).members]:
         with suppress(CitadelleError):  # `up` uses it again
-            engine.docker("network", "rm", *unused)
+            engine.networks.remove(*unused)
 
 
 def release_address(names: Iterable[str]) -> None:
     """Stop the keepalived among some containers: killed, it leaves its rules on the machine."""
     if found := [name for name in names if name.endswith("-vip")]:
         with suppress(CitadelleError):  # removing it says what is wrong
-            engine.docker("stop", *found, seconds=compose.SECONDS)
+            engine.containers.stop(*found)
 
 
 def _batches(names: Sequence[str]) -> list[list[str]]:
@@ -67,12 +63,7 @@ def _batches(names: Sequence[str]) -> list[list[str]]:
 
 def services(cluster: Cluster) -> list[str]:
     """Return the cluster's long-lived containers: no restored copy, no operator's command."""
-    names = owned(cluster, "container")
-    return [
-        name
-        for name, found in zip(names, engine.inspect("container", *names), strict=True)
-        if found["Config"]["Labels"].get("com.docker.compose.oneoff") == "False"
-    ]
+    return [one.name for one in engine.containers.find(*owned(cluster, "container")) if one.lasting]
 
 
 def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:
@@ -82,21 +73,20 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
         CitadelleError: naming what could not be removed; everything else is gone by then.
     """
     removed, left, kinds_left = [], [], set()
-    kinds = (("container", ("--force",)), ("network", ()), ("volume", ("--force",)))
-    for kind, options in kinds:
+    for kind in ("container", "network", "volume"):
         if kind == "volume":
             _release(cluster, ca, machines)
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         release_address(known if kind == "container" else ())
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
             with suppress(CitadelleError):
-                engine.docker(kind, "rm", *options, *batch, seconds=compose.SECONDS)
+                engine.remove(kind, *batch)
         # Then, one by one, what is left, to say why.
         left_over = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         removed += [f"{kind} {name}" for name in known if name not in left_over]
         for name in left_over:
             try:
-                engine.docker(kind, "rm", *options, name, seconds=compose.SECONDS)
+                engine.remove(kind, name)
             except CitadelleError as error:
                 left.append(f"{name} ({str(error).splitlines()[-1]})")
                 kinds_left.add(kind)
@@ -116,7 +106,7 @@ def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
     for machine in machines:
         if keepers := keeper.found(cluster, ca, [machine]):
             with suppress(CitadelleError):  # the volumes that stay are named afterwards
-                engine.docker("rm", "--force", *keepers)
+                engine.containers.remove(*keepers)
         store = Store(cluster, ca, machine)
         for volume, place in store.places().items():
             if place and not store.users(volume):
@@ -125,8 +115,6 @@ def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
 
 def remove_images(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:
     """Remove the images that carry both labels; return their names."""
-    everything = engine.names("image", machines=machines, cluster=cluster, ca=ca)
-    found = [name for name in everything if "<none>" not in name]
-    if found:
-        engine.docker("image", "rm", *found)
+    found = engine.names("image", machines=machines, cluster=cluster, ca=ca)
+    engine.images.remove(*found)
     return found

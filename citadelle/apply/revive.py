@@ -55,7 +55,7 @@ def _refusal(topology: Topology, name: str, steps: Steps) -> str:
     """Start one container; return what the engine says against it, or nothing."""
     try:
         with steps.step(f"{name} : démarrage"):
-            engine.docker("start", topology.container(name))
+            engine.containers.start(topology.container(name))
     except CitadelleError as error:
         return str(error)
     return ""

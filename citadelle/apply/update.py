@@ -25,7 +25,7 @@ Held = Mapping[str, Sequence[Package]]
 # A lock of pip: « patroni==4.1.5 \ ».
 _LOCKED = re.compile(r"^([\w.-]+)==(\S+)", re.MULTILINE)
 # Stages without a name: those of the last hours still save the next cluster's build some time.
-_UNNAMED = ("--filter=label=fr.citadelle.stage", "--filter=until=24h")
+_UNNAMED_HOURS = 24
 _SECURITY = {True: "oui", False: "", None: "?"}
 
 
@@ -69,11 +69,7 @@ def look(cluster: Cluster, steps: Steps) -> News:
 def _running(cluster: Cluster) -> set[str]:
     """Return the images that the cluster's containers were made from."""
     found = containers.inspected(cluster)
-    return {
-        str(found[name]["Config"]["Image"])
-        for name in cluster.topology.container_names
-        if name in found
-    }
+    return {found[name].image for name in cluster.topology.container_names if name in found}
 
 
 def _tags(names: Iterable[str]) -> set[str]:
@@ -167,25 +163,22 @@ def remove_old(cluster: Cluster) -> list[str]:
     """Remove this cluster's images of other tags, which no container uses, and their bundle's."""
     elsewhere = [machine for machine in cluster.topology.machines if machine.ssh]
     for machine in elsewhere:
-        if old := _old(cluster, machine):
-            engine.docker("image", "rm", *old)
+        engine.images.remove(*_old(cluster, machine))
     old = _old(cluster, HERE)
     removed = [*old, *bundled.before(old)]
-    if removed:
-        engine.docker("image", "rm", *removed)
+    engine.images.remove(*removed)
     # A builder without BuildKit leaves the stage that installs Patroni, under no name.
-    engine.docker("image", "prune", "--force", *_UNNAMED)
+    engine.images.prune("stage", _UNNAMED_HOURS)
     return removed
 
 
 def _old(cluster: Cluster, machine: Machine) -> list[str]:
     current = {images.name(cluster.topology, stage) for stage in images.STAGES}
-    used = set(engine.docker("ps", "--all", "--format={{.Image}}", on=machine).split())
+    found = engine.containers.everything(machine)
+    used = {one.image for one in found}
     # The keeper names a pods' image by its identifier: that one's last name cannot go.
-    shown = "--format={{.Repository}}:{{.Tag}} {{.ID}}"
-    said = engine.docker("image", "ls", shown, f"{cluster.name}/pod", on=machine)
-    pods = dict(row.split() for row in said.splitlines())
-    held = used - {pods.get(name) for name in current}
+    pods = engine.images.identifiers(f"{cluster.name}/pod", machine)
+    held = {one.image_id for one in found} - {pods.get(name) for name in current}
     used |= {name for name, identifier in pods.items() if identifier in held}
     own = owned(cluster, "image", [machine])
-    return [one for one in own if one not in current | used and _tags([one]) != {"<none>"}]
+    return [one for one in own if one not in current | used]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import WRITE_ANY, Confined
+from citadelle.clients.confined import WRITE_ANY, Confined, Volume
 from citadelle.deploy import images
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
@@ -24,8 +24,7 @@ SECONDS = 24 * 3600
 
 def run(image: str, volume: str, script: str) -> str:
     """Run a few lines of shell on data, as whoever may move them; nothing else is in reach."""
-    options = [f"--volume={volume}:{DATA}"]
-    return Confined(image, user=0, rights=WRITE_ANY, options=options).run(
+    return Confined(image, user=0, rights=WRITE_ANY, mounts=[Volume(volume, DATA)]).run(
         "sh", "-euc", script, seconds=SECONDS
     )
 

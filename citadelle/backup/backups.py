@@ -212,7 +212,7 @@ def verify(cluster: Cluster, tell: Callable[[str], None]) -> None:
 
 def _job(cluster: Cluster, what: str, tell: Callable[[str], None], *words: str) -> jobs.Row:
     container = pgbackrest.jobs(cluster.topology)
-    with jobs.reports("exec", container, *pgbackrest.program("jobs"), *words) as rows:
+    with jobs.reports(engine.exec_command(container, *pgbackrest.program("jobs"), *words)) as rows:
         end = jobs.watch(rows, tell)
     if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
         raise CitadelleError(f"{what} impossible : {reason(error)}")

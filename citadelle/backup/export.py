@@ -23,7 +23,8 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs, pgbackrest
 from citadelle.clients.confined import labels
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, image_build, images, kept_images, render, shipping
+from citadelle.deploy import containers, image_build, images, kept_images, render
+from citadelle.model import disks
 from citadelle.model.cluster import Cluster
 
 # Which export a repository was filled from.
@@ -83,7 +84,7 @@ def _write_repository(
     source: Source, work: ExportSet, until: tuple[int, float], tell: Callable[[str], None]
 ) -> None:
     present = {name.removeprefix(REPOSITORY): file.size for name, file in work.files.items()}
-    argv = source.reader().argv(*pgbackrest.program("repository_files"), interactive=True)
+    argv = source.reader().command(*pgbackrest.program("repository_files"), stdin=True)
     with _piped(*argv) as (asked, answer):
         asked.write(json.dumps([present, *until]).encode())
         asked.close()
@@ -117,8 +118,8 @@ def load(source: Source, place: Path, steps: Steps) -> None:
     found = ExportSet.opened(place, cluster.settings.backup_key)
     load_images(cluster, place, steps)
     source.prepare(steps)
-    for volume in source.volumes.values() if source.temporary else ():
-        engine.docker("volume", "create", *labels(cluster), volume)
+    for part, volume in source.volumes.items() if source.temporary else ():
+        engine.volumes.create(volume, labels(cluster), owner=disks.owner(part))
     identity, writer = (found.folder / SIGNATURE).read_text().strip(), source.writer()
     again = writer.run("sh", "-c", UNCHANGED).strip() == identity
     if again and not source.is_empty():
@@ -144,7 +145,7 @@ def load_images(cluster: Cluster, place: Path, steps: Steps) -> None:
     ):
         copy.writelines(found.read(IMAGES))
         copy.flush()
-        engine.docker("load", f"--input={copy.name}", seconds=shipping.SHIP_SECONDS)
+        engine.images.load(Path(copy.name))
     image_build.follow_edition(cluster.topology)
     if not images.ready(cluster.topology):
         console.print(
@@ -164,7 +165,7 @@ def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], Non
     _refuse_full(source.node, free, total)
     count = _counter(total, tell)
     script = f"umask 027; exec tar --extract --directory={PLACE}"
-    with _piped(*source.writer().argv("sh", "-c", script, interactive=True)) as (stream, _):
+    with _piped(*source.writer().command("sh", "-c", script, stdin=True)) as (stream, _):
         for file in sorted(files, key=lambda one: one.name.endswith("/backup.info")):
             member = tarfile.TarInfo(file.name.removeprefix(REPOSITORY))
             member.size, member.mtime, member.mode = file.size, file.date, 0o640
@@ -184,7 +185,7 @@ def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
             suppress(BrokenPipeError, tarfile.TarError),
-            subprocess.Popen(engine.command(*argv), stdin=pipe, stdout=pipe, stderr=errors) as work,
+            subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=errors) as work,
         ):
             yield cast("IO[bytes]", work.stdin), cast("IO[bytes]", work.stdout)
             whole = True

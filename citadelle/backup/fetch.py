@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
@@ -9,7 +10,7 @@ from citadelle.backup.source import PLACE, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs, programs
-from citadelle.clients.confined import labels, owned
+from citadelle.clients.confined import Volume, labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.machines import dns
 from citadelle.model import names
@@ -47,17 +48,17 @@ def run(
     if container not in owned(cluster, "container", [container.machine]):
         refuse_filled(source)
         _start(source, container, kind, name, str(at.timestamp()) if at else "", request=request)
-    (work,) = engine.inspect("container", container)
-    if (other := work["Config"]["Labels"]["fr.citadelle.request"]) != request:
+    work = engine.containers.get(container)
+    if (other := work.labels["request"]) != request:
         raise CitadelleError(
             f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
             f"« docker rm --force {container} » l'arrête."
         )
     with steps.step("Copie rendue par le second dépôt") as tell:
-        with jobs.reports("logs", "--follow", container) as rows:
+        with jobs.logged(container, follow=True) as rows:
             end = jobs.watch(rows, tell)
-        if end or not engine.inspect("container", container)[0]["State"]["Running"]:
-            engine.docker("rm", "--force", container)
+        if end or not engine.containers.get(container).running:
+            engine.containers.remove(container)
         if error := end.get(
             "error", "plus de nouvelles de son conteneur ; la même commande reprend"
         ):
@@ -66,7 +67,9 @@ def run(
         read_back(source)
     except UnusableError as error:
         # What this fetch wrote, and nothing that was there before.
-        source.writer().run("find", PLACE, "-type", "f", "-newerct", work["Created"], "-delete")
+        source.writer().run(
+            "find", PLACE, "-type", "f", "-newerct", work.created.isoformat(), "-delete"
+        )
         raise CitadelleError(
             f"{error}\nSi cette copie a été altérée : « invoke backup.fetch --at MOMENT » la rend "
             "telle qu'elle était avant."
@@ -88,13 +91,13 @@ def _start(source: Source, container: str, kind: str, *arguments: str, request: 
     cluster, s = source.cluster, source.cluster.settings
     mirror = next(c for c in cluster.topology.containers if c.role is ROLES[kind])
     delivery.deliver(cluster, images.name(cluster.topology, "pod"), [mirror])
-    options = [f"--volume={cluster.name}_conf-{mirror.name}:/etc/citadelle:ro"]
+    key = Volume(f"{cluster.name}_conf-{mirror.name}", "/etc/citadelle", read_only=True)
     server = s.backup_copies[kind][0]
     image = cluster.topology.there(images.name(cluster.topology, "pod"), source.node)
     found = dns.addresses(s, image, server) if names.is_name(server) else [server]
-    for host in names.hosts(cluster.topology, mirror):
-        options += [f"--add-host={host}:{address}" for address in found]
-    writer = source.writer(*options, *labels(cluster, copy="", request=request), network="bridge")
+    hosts = [(host, address) for host in names.hosts(cluster.topology, mirror) for address in found]
+    marks = labels(cluster, copy="", request=request)
+    writer = replace(source.writer(key), network="bridge", hosts=hosts, labels=marks)
     writer.detach(container, *PROGRAM, *arguments)
 
 

@@ -11,7 +11,7 @@ from citadelle import pki
 from citadelle.backup import backups
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Confined, Mount, Tmpfs, Volume
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import delivery, image_build, images
 from citadelle.model.cluster import Cluster
@@ -42,13 +42,15 @@ class Source:
         }
 
     @property
-    def read_only(self) -> list[str]:
-        """Docker's options to read it, with its key."""
-        key = f"--volume={self.cluster.name}_conf-{self.node}-{COPY}:/etc/citadelle:ro"
-        return [key, *self._mounts("ro")]
+    def read_only(self) -> list[Volume]:
+        """What to mount to read it, with its key."""
+        key = Volume(
+            f"{self.cluster.name}_conf-{self.node}-{COPY}", "/etc/citadelle", read_only=True
+        )
+        return [key, *self._mounts(read_only=True)]
 
-    def _mounts(self, mode: str) -> list[str]:
-        return [f"--volume={name}:{PLACE}/{part}:{mode}" for part, name in self.volumes.items()]
+    def _mounts(self, *, read_only: bool) -> list[Volume]:
+        return [Volume(name, f"{PLACE}/{part}", read_only) for part, name in self.volumes.items()]
 
     def _image(self, stage: str) -> str:
         return self.cluster.topology.there(images.name(self.cluster.topology, stage), self.node)
@@ -66,14 +68,14 @@ class Source:
 
     def reader(self) -> Confined:
         """Return a container that reads it; what it prints is in no log of the engine."""
-        options = [*self.read_only, "--tmpfs=/tmp", "--log-driver=none"]
-        return Confined(self._image("pg"), user="postgres", options=options)
+        mounts: list[Mount] = [*self.read_only, Tmpfs()]
+        return Confined(self._image("pg"), user="postgres", mounts=mounts, logged=False)
 
-    def writer(self, *options: str, network: str = "none") -> Confined:
+    def writer(self, *more: Volume) -> Confined:
         """Return a container that writes it, without its key; PostgreSQL's group reads that."""
         user = f"{UID[Role.MIRROR]}:{UID[Role.PG]}"
-        own = [*self._mounts("rw"), "--tmpfs=/tmp", *options]
-        return Confined(self._image("mirror"), network=network, user=user, options=own)
+        mounts: list[Mount] = [*self._mounts(read_only=False), Tmpfs(), *more]
+        return Confined(self._image("mirror"), user=user, mounts=mounts)
 
     def survey(
         self, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0

@@ -2,75 +2,204 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
 
 from citadelle import pki
 from citadelle.base.workspace import origin
 from citadelle.clients import engine
+from citadelle.clients.engine import cli, hosts, podman, proxies
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
+from citadelle.model.located import Located, Machine
 
 # What root needs, and no more, to write files that belong to others.
 WRITE_ANY = ("CHOWN", "DAC_OVERRIDE", "FOWNER")
+# Over the image's labels: whoever lists the cluster's containers does not see this one.
+UNLISTED = {"cluster": "", "ca": ""}
+# Whoever serves applications goes first, with 1024.
+LOW_SHARES = 128
+
+
+@dataclass(frozen=True)
+class Volume:
+    """Without a name, one that goes with the container; ``bare``, the image never fills it."""
+
+    name: str
+    place: str
+    read_only: bool = False
+    bare: bool = False
+
+    def __str__(self) -> str:
+        mode = ",".join(["ro"] * self.read_only + ["nocopy"] * self.bare)
+        return ":".join(filter(None, (self.name, self.place, mode)))
+
+
+@dataclass(frozen=True)
+class Bind:
+    """A file or a directory of the machine."""
+
+    source: str
+    place: str
+    read_only: bool = False
+
+    def __str__(self) -> str:
+        fields = ["type=bind", f"source={self.source}", f"target={self.place}"]
+        fields += ["readonly"] * self.read_only
+        return ",".join('"{}"'.format(one.replace('"', '""')) for one in fields)  # a line of CSV
+
+
+@dataclass(frozen=True)
+class Tmpfs:
+    """A directory in memory; with an ``owner``, the container's account, it is that one's alone."""
+
+    place: str = "/tmp"  # noqa: S108  # in the container
+    owner: int | None = None
+    options: str = ""
+
+    def __str__(self) -> str:
+        own = "" if self.owner is None else f"mode=0700,uid={self.owner},gid={self.owner}"
+        return f"{self.place}:{','.join(filter(None, (own, self.options)))}".rstrip(":")
+
+
+Mount = Volume | Bind | Tmpfs
 
 
 @dataclass(frozen=True)
 class Confined:
     """A container without network, rights or a place to write, but for what is said here.
 
-    ``user`` is the image's own when empty; ``rights`` are the capabilities that are left;
-    ``options`` are docker's: volumes, memory, a name...
+    ``user`` is the image's own when empty; ``rights`` are the capabilities that are left.
+    ``inherited`` variables get our values without showing in a command line; one that
+    ``downloads`` gets the proxies. Unless ``logged``, the engine keeps no copy of its output.
+    ``beside`` is a container whose processes it sees; ``ports`` are ADDRESS:PORT:INNER.
     """
 
     image: str
     network: str = "none"
     user: str | int = ""
     rights: Sequence[str] = ()
-    options: Sequence[str] = ()
+    _: KW_ONLY
+    name: str = ""
+    mounts: Sequence[Mount] = ()
+    labels: Mapping[str, str] = field(default_factory=dict)
+    environment: Mapping[str, str] = field(default_factory=dict)
+    inherited: Sequence[str] = ()
+    downloads: bool = False
+    workdir: str = ""
+    memory_mb: int = 0
+    shm_mb: int = 0
+    processes: int = 0
+    low_priority: bool = False
+    init: bool = False
+    logged: bool = True
+    terminal: bool = False
+    stop_signal: str = ""
+    beside: str = ""
+    dns: Sequence[str] = ()
+    hosts: Sequence[tuple[str, str]] = ()
+    ports: Sequence[str] = ()
 
-    @property
-    def bounds(self) -> list[str]:
-        """Docker's options that confine it, for a container that outlives its command."""
-        return [
-            f"--network={self.network}",
-            "--read-only",
-            f"--user={self.user}",
-            "--cap-drop=ALL",
-            *(f"--cap-add={right}" for right in self.rights),
-            "--security-opt=no-new-privileges:true",
-            *self.options,
-        ]
-
-    def argv(self, program: str, *arguments: str, interactive: bool = False) -> list[str]:
-        """Return docker's arguments; the container goes with its program."""
-        listens = ["--interactive"] if interactive else []
-        command = [f"--entrypoint={program}", self.image, *arguments]
-        # An image that is not there is no stranger's, by the same name.
-        return ["run", "--rm", "--pull=never", *listens, *self.bounds, *command]
-
-    def detach(self, name: str, program: str, *arguments: str) -> None:
-        """Start a program that outlives this command; its container and its log stay after it."""
-        _run, _rm, *argv = self.argv(program, *arguments)
-        engine.docker("run", "--detach", f"--name={name}", "--log-driver=json-file", *argv)
+    def command(self, program: str, *arguments: str, stdin: bool = False) -> list[str]:
+        """Return a command line for a pipe or a terminal; the container goes with its program."""
+        return cli.command(
+            "run", "--rm", *cli.options(interactive=stdin), *self._argv(program, arguments)
+        )
 
     def run(
         self,
         program: str,
         *arguments: str,
         stdin: bytes | None = None,
-        seconds: float = engine.PATIENCE_SECONDS,
+        seconds: float = cli.PATIENCE_SECONDS,
         aloud: bool = False,
     ) -> str:
-        """Run a program in it and return its standard output; ``aloud`` as for ``docker``."""
-        argv = self.argv(program, *arguments, interactive=stdin is not None)
-        return engine.docker(*argv, stdin=stdin, seconds=seconds, aloud=aloud)
+        """Run a program and return its output; ``aloud``, the operator sees its messages."""
+        argv = (*cli.options(interactive=stdin is not None), *self._argv(program, arguments))
+        return cli.docker("run", "--rm", *argv, stdin=stdin, seconds=seconds, aloud=aloud)
+
+    def spawn(self, program: str, *arguments: str) -> Located:
+        """Start a program and return its container at once, which goes with it."""
+        said = cli.docker("run", "--rm", "--detach", *self._argv(program, arguments))
+        return Located(said.strip(), engine.where(self.image))
+
+    def detach(self, name: str, program: str, *arguments: str) -> None:
+        """Start a program (none: the image's); its container and its log stay after it."""
+        cli.docker("run", "--detach", f"--name={name}", *self._argv(program, arguments))
+
+    def create(self, program: str) -> None:
+        """Make the container, and start nothing."""
+        cli.docker("create", *self._argv(program, ()))
+
+    def _argv(self, program: str, arguments: Sequence[str]) -> list[str]:
+        # An image that is not there is no stranger's, by the same name.
+        return [
+            "--pull=never",
+            *self._options(),
+            *cli.options(entrypoint=program),
+            self.image,
+            *arguments,
+        ]
+
+    def _options(self) -> list[str]:
+        found = cli.options(
+            network=self.network,
+            read_only=True,
+            user=str(self.user),
+            cap_drop="ALL",
+            cap_add=self.rights,
+            security_opt=["no-new-privileges:true", *self._selinux()],
+            name=self.name,
+            volume=self._mounts(Volume),
+            mount=self._mounts(Bind),
+            tmpfs=self._tmpfs(),
+            env=[*self.inherited, *map("=".join, self.environment.items())],
+            workdir=self.workdir,
+            memory=self.memory_mb << 20,
+            shm_size=self.shm_mb << 20,
+            pids_limit=self.processes,
+            cpu_shares=LOW_SHARES * self.low_priority,
+            init=self.init,
+            # Never the machine's default: journald would keep the output after the container.
+            log_driver="json-file" if self.logged else "none",
+            tty=self.terminal,
+            stop_signal=self.stop_signal,
+            pid=self.beside and f"container:{self.beside}",
+            dns=self.dns,
+            add_host=[*map(":".join, self.hosts)],
+            publish=self.ports,
+        )
+        return [
+            *found,
+            *cli.labels(self.labels),
+            *(proxies.for_download() if self.downloads else ()),
+        ]
+
+    def _mounts(self, kind: type[Mount]) -> list[str]:
+        return [str(one) for one in self.mounts if isinstance(one, kind)]
+
+    def _tmpfs(self) -> list[str]:
+        if hosts.is_podman(engine.where(self.image)):
+            return podman.tmpfs(self._mounts(Tmpfs), [one.place for one in self.mounts])
+        return self._mounts(Tmpfs)
+
+    def _selinux(self) -> Iterator[str]:
+        """Yield a pod's level for who joins it; no label for who mounts what must keep its own."""
+        machine, (mode, _, holder) = engine.where(self.image), self.network.partition(":")
+        if self._mounts(Bind):
+            yield "label=disable"
+        elif mode == "container" and engine.system.has_selinux(machine):
+            level = engine.containers.get(Located(holder, machine)).selinux_level
+            yield f"label=level:{level or 's0'}"
 
 
-def labels(cluster: Cluster, **more: str) -> list[str]:
-    """Return docker's options that mark an object as the cluster's: `destroy` finds it by them."""
-    found = {"cluster": cluster.name, "ca": pki.fingerprint(cluster.home), "origin": origin()}
-    return [f"--label=fr.citadelle.{key}={value}" for key, value in (found | more).items()]
+def labels(cluster: Cluster, **more: str) -> dict[str, str]:
+    """Return the labels that mark an object as the cluster's: `destroy` finds it by them."""
+    return {
+        "cluster": cluster.name,
+        "ca": pki.fingerprint(cluster.home),
+        "origin": origin(),
+        **more,
+    }
 
 
 def owned(

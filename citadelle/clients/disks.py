@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import PurePosixPath
 
@@ -19,11 +19,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine, jobs, keeper
-from citadelle.clients.confined import WRITE_ANY, Confined, labels
+from citadelle.clients.confined import UNLISTED, WRITE_ANY, Bind, Confined, Mount, Volume, labels
 from citadelle.model import disks
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located, Machine
-from citadelle.model.roles import UID, Role
 
 ENGINE = ""
 # Beside a volume that moves: its copy, the record that the copy replaces it, and what it was.
@@ -50,8 +49,16 @@ print(json.dumps({
     "folders": {n: not os.path.isdir(p) or bool(os.listdir(p)) for n, p in paths.items()},
 }))
 """
-# $1: the cluster's folder, closed to the machine's accounts; $2: the volume's; $3, $4: owner, mode.
-MAKE = 'install -d -m 700 "$1"; [ -d "$2" ] || install -d -o "$3" -g "$3" -m "$4" "$2"; sync -f .'
+# $1: the cluster's folder, closed to the machine's accounts; $2: the volume's; then its owner,
+# group, mode and SELinux label.
+MAKE = """
+install -d -m 700 "$1"
+[ -d "$2" ] || install -d -o "$3" -g "$4" -m "$5" "$2"
+[ -z "$6" ] || [ "$(stat -c %C "$2")" = "$6" ] || chcon -RPh "$6" "$2"
+sync -f .
+"""
+# That of the engine's own volumes (container-selinux, container.fc).
+SELINUX_LABEL = "system_u:object_r:container_file_t:s0"
 # $1 becomes $2, unless it has already; nothing that holds a file is ever replaced.
 RENAME = """
 if [ -e "$1" ]; then
@@ -89,40 +96,33 @@ class Store:
 
     def places(self) -> dict[str, str]:
         """Return the place of each volume, as the engine has it."""
-        marks = {"cluster": self.cluster, "ca": self.ca}
-        filters = [f"--filter=label=fr.citadelle.{key}={value}" for key, value in marks.items()]
-        shown = '--format=[{{json .Name}}, {{json (.Label "fr.citadelle.disk")}}]'
-        said = engine.docker("volume", "ls", *filters, shown, on=self.machine)
-        rows = map(json.loads, said.splitlines())
-        return {name.removeprefix(self.name("")): place for name, place in rows}
+        found = engine.volumes.find(self.machine, cluster=self.cluster, ca=self.ca)
+        return {one.name.removeprefix(self.name("")): one.labels.get("disk", "") for one in found}
 
     def marks(self, volume: str) -> dict[str, str]:
         """Return the labels of a volume, without their prefix."""
-        found = engine.inspect("volume", self.name(volume))[0]["Labels"] or {}
-        return {key.removeprefix("fr.citadelle."): value for key, value in found.items()}
+        return engine.labels_of("volume", self.name(volume))
 
     def users(self, volume: str) -> list[str]:
         """Return the containers that name a volume."""
-        argv = ("ps", "--all", f"--filter=volume={self.name(volume)}", "--format={{.Names}}")
-        return [Located(n, self.machine) for n in engine.docker(*argv, on=self.machine).split()]
+        return engine.containers.using(self.name(volume))
 
-    def _helper(self, *options: str) -> Confined:
+    def _helper(self, *mounts: Mount) -> Confined:
         if not (image := keeper.image(self.cluster, self.machine)):
             raise CitadelleError(f"{self.machine.name} n'a pas d'image du cluster : « invoke up ».")
-        # Not the image's labels: whoever lists the cluster's containers would see it vanish.
-        options = ("--label=fr.citadelle.cluster=", "--label=fr.citadelle.ca=", *options)
         # FSETID: a folder's set-group-ID bit is copied too.
-        return Confined(image, user=0, rights=(*WRITE_ANY, "FSETID"), options=options)
+        return Confined(
+            image, user=0, rights=(*WRITE_ANY, "FSETID"), mounts=mounts, labels=UNLISTED
+        )
 
-    def _on(self, directory: str, mode: str = "") -> Confined:
-        """Return a container that has a directory of the machine; --mount is a line of CSV."""
-        source = f"source={directory}".replace('"', '""')
-        return self._helper(f'--mount=type=bind,"{source}",target=/disk{mode}', "--workdir=/disk")
+    def _on(self, directory: str, *, read_only: bool = False) -> Confined:
+        """Return a container that has a directory of the machine."""
+        return replace(self._helper(Bind(directory, "/disk", read_only)), workdir="/disk")
 
     def survey(self, path: str) -> Survey:
         """Look at a path, and change nothing."""
         try:
-            said = self._on(path, ",readonly").run("python3", "-Ic", SURVEY, self.cluster)
+            said = self._on(path, read_only=True).run("python3", "-Ic", SURVEY, self.cluster)
         except CitadelleError as error:
             if NO_PYTHON in str(error):
                 raise CitadelleError(
@@ -136,13 +136,11 @@ class Store:
         found = json.loads(said)
         return Survey(found["mounted"], sorted({*found["others"]} - NOTHING), found["folders"])
 
-    def create(self, volume: str, place: str, marks: Iterable[str]) -> None:
+    def create(self, volume: str, place: str, marks: Mapping[str, str]) -> None:
         """Define a volume at a place; its folder is `make`'s, or `rename`'s."""
-        options = [*marks]
-        if place:
-            options += [f"--label=fr.citadelle.disk={place}"]
-            options += bind(f"{place}/{disks.folder(self.cluster, volume)}")
-        engine.docker("volume", "create", *options, self.name(volume))
+        directory = place and f"{place}/{disks.folder(self.cluster, volume)}"
+        marks = {**marks, "disk": place} if place else marks
+        engine.volumes.create(self.name(volume), marks, directory, disks.owner(volume))
         # The engine says yes for one of this name that is there already, wherever it is.
         if self.places().get(volume) != place:
             raise CitadelleError(
@@ -151,12 +149,18 @@ class Store:
             )
 
     def make(self, volume: str, place: str) -> None:
-        """Make the folder of a volume on its disk; a WAL's is PostgreSQL's."""
+        """Make the folder of a volume on its disk."""
         if place:
-            wal = disks.is_wal(volume.removeprefix(COPY))
-            owner = (str(UID[Role.PG]), "750") if wal else ("0", "755")
-            folder = disks.folder(self.cluster, volume)
-            self._on(place).run("sh", "-euc", MAKE, "sh", self.cluster, folder, *owner)
+            uid, gid = disks.owner(volume.removeprefix(COPY))
+            label = SELINUX_LABEL if engine.system.has_selinux(self.machine) else ""
+            words = (
+                disks.folder(self.cluster, volume),
+                str(uid),
+                str(gid),
+                "750" if uid else "755",
+                label,
+            )
+            self._on(place).run("sh", "-euc", MAKE, "sh", self.cluster, *words)
 
     def rename(self, place: str, volume: str, to: str, script: str, below: str = "") -> None:
         """Give the files of a volume to another one of the same place, without copying them."""
@@ -164,7 +168,7 @@ class Store:
             top, (one, other) = place, (disks.folder(self.cluster, v) for v in (volume, to))
         else:
             # rename(2) does not cross mounts: the one that holds both.
-            there = PurePosixPath(engine.inspect("volume", self.name(to))[0]["Mountpoint"])
+            there = PurePosixPath(engine.volumes.get(self.name(to)).mountpoint)
             top = str(there.parent.parent)
             one, other = (f"{self.name(v)}/{there.name}" for v in (volume, to))
         self._on(top).run("sh", "-euc", script, "sh", one + below, other, seconds=SECONDS)
@@ -183,7 +187,7 @@ class Store:
 
     def measure(self, volume: str, below: str = "") -> tuple[int, int]:
         """Return the bytes that a volume holds, and those that are free where it is."""
-        helper = self._helper(self._mount(volume, "/volume", ",readonly"))
+        helper = self._helper(self._mount(volume, "/volume", read_only=True))
         return self._measured(helper, f"/volume{below}", "/volume")
 
     def measure_disk(self, place: str, volume: str) -> tuple[int, int]:
@@ -191,10 +195,12 @@ class Store:
         if not place:
             # Without it, one that goes with the container.
             there = self.places().get(volume) == ENGINE
-            mount = self._mount(volume, "/volume", ",readonly") if there else "--volume=/volume"
+            mount = (
+                self._mount(volume, "/volume", read_only=True) if there else Volume("", "/volume")
+            )
             return self._measured(self._helper(mount), "/volume", "/volume")
         folder = f"/disk/{disks.folder(self.cluster, volume)}"
-        return self._measured(self._on(place, ",readonly"), folder, "/disk")
+        return self._measured(self._on(place, read_only=True), folder, "/disk")
 
     def _measured(self, helper: Confined, *folders: str) -> tuple[int, int]:
         argv = ("python3", "-Ic", PROGRAM.read_text(), "measure", *folders)
@@ -202,8 +208,8 @@ class Store:
             raise CitadelleError(f"Disque illisible sur {self.machine.name} : {row['error']}")
         return row["size"], row["free"]
 
-    def _mount(self, volume: str, target: str, mode: str = "") -> str:
-        return f"--mount=source={self.name(volume)},target={target},volume-nocopy{mode}"
+    def _mount(self, volume: str, place: str, *, read_only: bool) -> Volume:
+        return Volume(self.name(volume), place, read_only, bare=True)
 
     def worker(self, node: str) -> Located:
         """Return the container that copies for a node; it may outlive a killed command."""
@@ -212,18 +218,19 @@ class Store:
     def work(self, order: str, volumes: Mapping[str, str], tell: Callable[[str], None]) -> None:
         """Have docker/postgres/disks.py work on two volumes, each with its mount point."""
         first, _ = volumes
-        name, mode = self.worker(disks.node_of(first)), ",readonly" if order == "copy" else ""
-        options = [self._mount(v, at, mode if v == first else "") for v, at in volumes.items()]
+        name, source = self.worker(disks.node_of(first)), first if order == "copy" else ""
+        helper = self._helper(
+            *(self._mount(v, at, read_only=v == source) for v, at in volumes.items())
+        )
         marks = {"cluster": self.cluster, "ca": self.ca, "copy": ""}
-        options += [f"--label=fr.citadelle.{key}={value}" for key, value in marks.items()]
         argv = ("python3", "-Ic", PROGRAM.read_text(), order, *volumes.values())
-        engine.docker("rm", "--force", name)
+        engine.containers.remove(name)
         try:
-            self._helper(*options, "--cpu-shares=128").detach(name, *argv)
-            with jobs.reports("logs", "--follow", name) as rows:
+            replace(helper, labels=marks, low_priority=True).detach(name, *argv)
+            with jobs.logged(name, follow=True) as rows:
                 end = _watched(rows, tell)
         finally:
-            engine.docker("rm", "--force", name)
+            engine.containers.remove(name)
         if reason := end.get("error", "interrompue"):
             raise CitadelleError(f"Copie de {first} : {reason}.")
 
@@ -233,11 +240,6 @@ def _watched(rows: Iterable[jobs.Row], tell: Callable[[str], None]) -> jobs.Row:
     for phase, own in groupby(rows, lambda row: row.get("phase")):
         end = jobs.watch(own, lambda text, phase=phase: tell(f"{phase} : {text}"))  # type: ignore[misc]  # bound now
     return end
-
-
-def bind(directory: str) -> list[str]:
-    """Return the options of a volume that stands for a directory of the machine."""
-    return ["--opt=type=none", "--opt=o=bind", f"--opt=device={directory}"]
 
 
 def store(cluster: Cluster, machine: Machine) -> Store:
@@ -261,4 +263,4 @@ def delete(cluster: Cluster, machine: Machine, volumes: Collection[str]) -> None
             raise CitadelleError(f"{own.name(volume)} sert encore à {', '.join(users)}.")
         if place:
             own.erase(volume, place)
-        engine.docker("volume", "rm", own.name(volume), seconds=SECONDS)
+        engine.volumes.remove(own.name(volume))

@@ -6,8 +6,9 @@ A line has ``phase``, ``at``, and bytes ``done`` of ``total``; the last one has 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+import subprocess
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from citadelle.base.numbers import count, duration
@@ -18,13 +19,20 @@ MEBI = 2**20
 
 
 @contextmanager
-def reports(*argv: str) -> Iterator[Iterator[Row]]:
-    """Yield the lines that a ``docker`` command prints; leaving ends that command, not the work."""
-    with engine.follow(*argv) as client:
+def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
+    """Yield the lines that a command prints; leaving ends that command, not the work."""
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+    ) as client:
         try:
             yield (json.loads(line) for line in client.stdout or () if line.endswith("}\n"))
         finally:
             client.kill()
+
+
+def logged(container: str, *, follow: bool = False) -> AbstractContextManager[Iterator[Row]]:
+    """Yield those of a container's log."""
+    return reports(engine.containers.log_command(container, follow=follow))
 
 
 def watch(rows: Iterable[Row], tell: Callable[[str], None], until: str = "") -> Row:

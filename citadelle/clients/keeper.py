@@ -11,18 +11,17 @@ from collections.abc import Collection, Iterable
 from citadelle import pki
 from citadelle.base.workspace import origin
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, owned
+from citadelle.clients.confined import UNLISTED, Confined, Volume, owned
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Located, Machine
+from citadelle.model.located import Machine
 
 # What cannot be made again, by the first word of its name; then what a move leaves for a while.
 KEPT = ("data", "wal", "log", "archive", "backup", "drill", "copies", "copie", "bascule", "ancien")
 
 
-def image(cluster: str, machine: Machine) -> Located | None:
+def image(cluster: str, machine: Machine) -> str | None:
     """Return the newest image of the pods that a machine has; None before the first."""
-    found = engine.docker("image", "ls", "--quiet", f"{cluster}/pod", on=machine).split()
-    return Located(found[0], machine) if found else None
+    return next(iter(engine.images.identifiers(f"{cluster}/pod", machine).values()), None)
 
 
 def found(cluster: str, ca: str, machines: Iterable[Machine]) -> list[str]:
@@ -40,9 +39,10 @@ def hold(
         if name.removeprefix(f"{cluster.name}_").partition("-")[0] in KEPT and name not in but
     }
     if volumes and not stopping:
-        service = "--filter=label=com.docker.compose.oneoff=False"
-        said = engine.docker("ps", "--no-trunc", service, "--format={{.Mounts}}", on=machine)
-        volumes -= {*said.replace(",", " ").split()}
+        services = engine.containers.find(*owned(cluster, "container", [machine]))
+        volumes -= {
+            v for one in services if one.lasting and one.running for v in one.volumes.values()
+        }
     before = found(cluster.name, pki.fingerprint(cluster.home), [machine])
     pod = image(cluster.name, machine) if volumes else None
     if volumes and not pod:
@@ -53,8 +53,7 @@ def hold(
     # The new one first: no moment without any.
     if pod and name not in before:
         _create(cluster, name, pod, sorted(volumes))
-    if stale := [one for one in before if one != name]:
-        engine.docker("rm", "--force", *stale)
+    engine.containers.remove(*[one for one in before if one != name])
 
 
 def hold_everywhere(cluster: Cluster, *, stopping: bool = False) -> None:
@@ -63,10 +62,8 @@ def hold_everywhere(cluster: Cluster, *, stopping: bool = False) -> None:
 
 
 def _create(cluster: Cluster, name: str, pod: str, volumes: Iterable[str]) -> None:
-    marks = {"cluster": "", "ca": "", "keeps": cluster.name, "origin": origin()}
+    marks = {**UNLISTED, "keeps": cluster.name, "origin": origin()}
     marks["authority"] = pki.fingerprint(cluster.home)
-    options = [f"--label=fr.citadelle.{key}={value}" for key, value in marks.items()]
     # Without a copy from the image, the engine mounts nothing: a disk may be absent.
-    options += [f"--mount=source={v},target=/{v},readonly,volume-nocopy" for v in volumes]
-    bounds = Confined(pod, user=65534, options=options).bounds
-    engine.docker("create", f"--name={name}", "--pull=never", *bounds, "--entrypoint=true", pod)
+    mounts = [Volume(one, f"/{one}", read_only=True, bare=True) for one in volumes]
+    Confined(pod, user=65534, name=name, labels=marks, mounts=mounts).create("true")

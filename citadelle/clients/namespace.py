@@ -55,18 +55,18 @@ def holder(topology: Topology, node: str) -> str:
 
 def running(container: str) -> bool:
     """Tell whether the namespace exists: that of a dead container is gone, and its rules too."""
-    return bool(engine.inspect("container", container)[0]["State"]["Running"])
+    return engine.containers.get(container).running
 
 
-def image(topology: Topology, node: str = "") -> Located:
+def image(topology: Topology, node: str = "") -> str:
     """Return the image of the pods' networks (nft, tc), by the digest that a node's has now."""
     pod = holder(topology, node or topology.pg[0])
-    return Located(engine.inspect("container", pod)[0]["Image"], engine.where(pod))
+    return engine.containers.get(pod).image_id
 
 
-def helper(image: str, network: str, *options: str) -> Confined:
+def helper(image: str, network: str) -> Confined:
     """Return a container that may change the network that it joins, and nothing else."""
-    return Confined(image, network, user=0, rights=["NET_ADMIN"], options=options)
+    return Confined(image, network, user=0, rights=["NET_ADMIN"])
 
 
 def run(container: str, image: str, program: str, *argv: str, stdin: str = "") -> str:

@@ -1,4 +1,4 @@
-"""A ``docker`` command fed and read at the same time, for more than memory holds."""
+"""A command fed and read at the same time, for more than memory holds."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def through(
         CitadelleError: when it fails, with its last messages; else what ``feed`` raised.
     """
     pipe, said = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
-    process = subprocess.Popen(engine.command(*argv), BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
+    process = subprocess.Popen(argv, BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
     entry, output, messages = process.stdin, process.stdout, process.stderr
     assert entry and output and messages  # noqa: S101, PT018  # asked for above
 

@@ -1,6 +1,6 @@
 """Commands whose output is too large, or too secret, to be kept or shown.
 
-``engine.docker`` keeps a whole output and quotes its end when the command fails; a log or an
+``engine.execute`` keeps a whole output and quotes its end when the command fails; a log or an
 image may hold the very secret that is looked for.
 """
 

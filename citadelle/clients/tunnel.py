@@ -20,11 +20,14 @@ from citadelle.clients import relay, ssh
 from citadelle.model.located import Machine
 
 # Where a Docker Engine listens, unless somebody has moved it.
-ENGINE = "/var/run/docker.sock"
+DOCKER = "/var/run/docker.sock"
+# A machine that has this unit (scripts/server) stays on Podman, whatever is installed later.
+PODMAN, PODMAN_UNIT = "/run/podman-citadelle.sock", "/etc/systemd/system/podman-citadelle.socket"
 PYTHONS = "python3.13 python3.12 python3.11 python3.9 python3"
 NO_PYTHON = 127
 # The program comes first on the standard input.
 START = f"""
+[ ! -e {PODMAN_UNIT} ] || echo {PODMAN}
 for python in {PYTHONS}; do
   $python -ISc 'import sys; sys.exit(sys.version_info < (3, 9))' </dev/null &&
     exec $python -ISc 'import sys; exec(sys.stdin.buffer.read({{}}))'
@@ -34,10 +37,17 @@ exit {NO_PYTHON}
 
 _locks: defaultdict[Machine, threading.Lock] = defaultdict(threading.Lock)
 _links: dict[Machine, relay.Link | None] = {}
+_engines: dict[Machine, str] = {}
 _listeners: dict[tuple[Machine, str, int], socket.socket] = {}
 
 
-def path(machine: Machine, target: str = ENGINE) -> Path:
+def engine(machine: Machine) -> str:
+    """Return the path of the engine's socket on a server."""
+    _link(machine)
+    return _engines[machine]
+
+
+def path(machine: Machine, target: str) -> Path:
     """Return a Unix socket behind which what listens there answers: a path, or address:port."""
     if _link(machine) is None:
         return ssh.forwarded(machine, target)
@@ -81,7 +91,10 @@ def _start(machine: Machine) -> relay.Link | None:
         session.stdin.write(program)
         session.stdin.flush()
     # The account's own shell may say something first.
-    ready = any(said.endswith(relay.READY) for said in session.stdout)
+    said = b""
+    while not (ready := said.endswith(relay.READY)) and (more := session.stdout.readline()):
+        said += more
+    _engines[machine] = PODMAN if PODMAN.encode() in said else DOCKER
     timer.cancel()
     if not ready:
         session.communicate()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from citadelle.clients import namespace
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Confined, Volume
 from citadelle.model.cluster import Cluster
 
 # A data directory of some Gio goes within seconds.
@@ -38,7 +38,7 @@ def run(
 
     Without an ``image``, the node must have containers: that of its network is used.
     """
-    mount = f"--volume={cluster.name}_{volume}:/volume"
+    mount = Volume(f"{cluster.name}_{volume}", "/volume")
     image = image or namespace.image(cluster.topology, volume.partition("-")[2])
-    container = Confined(image, user=f"{user}:{user}", rights=rights, options=[mount])
+    container = Confined(image, user=f"{user}:{user}", rights=rights, mounts=[mount])
     return container.run("sh", "-c", script, "sh", *arguments, seconds=SECONDS)

@@ -30,14 +30,15 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
         if node:
             require_container(cluster, node)
         compose.ensure(cluster)
-        options = ["--follow"] if follow else ["--tail=200"]
         names = show.writers(node) or cluster.topology.container_names
         services = [*map(cluster.topology.service, names)]
 
         def tell(machine: Machine) -> None:
             own = (service for service in services if service.machine == machine)
-            argv = compose.command(cluster, "--ansi=never", "logs", *options, *own)
-            with streams.command(engine.command(*argv), both=True) as stream:
+            argv = compose.project(cluster).log_command(
+                *own, lines=0 if follow else 200, follow=follow
+            )
+            with streams.command(argv, both=True) as stream:
                 for line in stream:
                     sys.stdout.write(show.log_line(line.decode(errors="replace")) + "\n")
                     sys.stdout.flush()

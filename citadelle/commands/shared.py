@@ -177,11 +177,6 @@ def hidden(question: str) -> str:
     return getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
 
 
-def tty() -> str:
-    """Return docker's option for a command that may have a terminal."""
-    return "-it" if sys.stdin.isatty() else "-i"
-
-
 def finish(code: int) -> None:
     """End with a command's own exit code."""
     raise Exit("", code=code)

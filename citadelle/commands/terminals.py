@@ -17,7 +17,6 @@ from citadelle.commands.shared import (
     operator,
     require_container,
     tools_run,
-    tty,
 )
 
 # An index's predicate, a view, a default: PostgreSQL computes them as whoever asks
@@ -41,7 +40,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
     psql demande le mot de passe de tout autre rôle que APP_USER. La trace d'audit nomme
     l'exploitant d'une session de superutilisateur.
     """
-    from citadelle.clients import engine, postgres
+    from citadelle.clients import postgres
     from citadelle.clients.patroni import Patroni
     from citadelle.observe import show, trace
 
@@ -55,9 +54,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
                 console.print(f"[yellow]⚠[/] {WARNING}")
             argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
             # By the environment: `\connect` keeps it.
-            options = (tty(), f"--env=PGAPPNAME={trace.signature()}")
-            container = cluster.topology.container(leader)
-            finish(engine.interactive(["exec", *options, container, *argv]))
+            _enter(cluster.topology.container(leader), *argv, PGAPPNAME=trace.signature())
         elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
             raise CitadelleError(
                 f"« {user} » est un rôle de l'annuaire, que PgBouncer refuse : --path rw, ou ro."
@@ -97,15 +94,12 @@ def patronictl(_c: Context, arguments: str = "list") -> None:
 @task(help={"node": "Conteneur : etcd1, pg1, pg1-gw, haproxy1, pgbouncer1, tools."})
 def sh(_c: Context, node: str) -> None:
     """Ouvrir un shell dans un conteneur."""
-    from citadelle.clients import engine
-
     with operator():
         cluster = current_cluster()
         if node == "tools":
             tools_run("bash")
         require_container(cluster, node)
-        container = cluster.topology.container(node)
-        finish(engine.interactive(["exec", tty(), container, "bash"]))
+        _enter(cluster.topology.container(node), "bash")
 
 
 @task(help={"check": "Dire seulement ce qui est présent ou manque.", "dry_run": "Ne rien faire."})
@@ -113,3 +107,12 @@ def tools(c: Context, check: bool = False, dry_run: bool = False) -> None:
     """Installer les outils de diagnostic hors conteneurs."""
     option = "--check" if check else "--dry-run" if dry_run else ""
     c.run(f"bash '{ROOT}/scripts/install_local_tools.sh' {option}", pty=sys.stdin.isatty())
+
+
+def _enter(container: str, *argv: str, **environment: str) -> None:
+    from citadelle.clients import engine
+
+    line = engine.exec_command(
+        container, *argv, stdin=True, terminal=sys.stdin.isatty(), environment=environment
+    )
+    finish(engine.interactive(line))

@@ -19,6 +19,7 @@ from typing import IO, Any, cast
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import jobs, pipes
+from citadelle.clients.confined import Volume
 from citadelle.databases import dump_charset, dump_text, dumpall_text, loader
 from citadelle.databases.filling import Lines, Tell
 from citadelle.model.topology import Topology
@@ -118,8 +119,8 @@ def _directory(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines
                 with progress.open(one) as file:
                     archive.addfile(header, file)
 
-    box = loader.confined(topology, leader, "none", "--volume=/tmp")
-    argv = box.argv("sh", "-c", UNPACKED, interactive=True)
+    box = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
+    argv = box.command("sh", "-c", UNPACKED, stdin=True)
     with pipes.through("pg_restore", argv, feed) as sql:
         yield from counted(sql, tell)
 
@@ -131,7 +132,7 @@ def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
             yield from dump_charset.lines(file, console(path))
             return
         order = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
-        argv = loader.confined(topology, leader).argv("sh", "-c", order, interactive=True)
+        argv = loader.confined(topology, leader).command("sh", "-c", order, stdin=True)
         with pipes.through("pg_restore", argv, lambda to: shutil.copyfileobj(file, to)) as sql:
             yield from sql
 

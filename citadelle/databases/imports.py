@@ -282,7 +282,7 @@ class Import:
     def _refusal(self) -> str:
         """Return PostgreSQL's last reason, without the rows that its log has beside it."""
         log = self.cluster.topology.container(f"{self.leader}-log")
-        lines = engine.docker("logs", f"--since={REFUSAL_SECONDS}s", log).splitlines()
+        lines = engine.logs(log, f"{REFUSAL_SECONDS}s").splitlines()
         entries = [json.loads(line) for line in lines if '"logical replication' in line]
         reasons = [entry["message"] for entry in entries if entry["error_severity"] == "ERROR"]
         return reasons[-1] if reasons else f"voir « invoke logs --node {self.leader} »"

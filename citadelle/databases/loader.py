@@ -13,11 +13,10 @@ from typing import IO
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace, pipes
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts
 from citadelle.databases.dump_rewrite import Roles
-from citadelle.model.located import Located
 from citadelle.model.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
@@ -64,12 +63,12 @@ def clear(topology: Topology, leader: str) -> None:
     run_sql(topology, leader, CLEARED.format(declared), seconds=CHECKPOINT_SECONDS)
 
 
-def confined(topology: Topology, leader: str, network: str = "none", *options: str) -> Confined:
+def confined(topology: Topology, leader: str, network: str = "none", *mounts: Mount) -> Confined:
     """Return a container of the primary's image, on its machine, with none of its files."""
     node = topology.container(leader)
-    image = Located(engine.inspect("container", node)[0]["Image"], engine.where(node))
+    image = engine.containers.get(node).image_id
     # Docker would keep a copy of all that goes through it.
-    return Confined(image, network, NOBODY, options=("--log-driver=none", "--init", *options))
+    return Confined(image, network, NOBODY, mounts=mounts, logged=False, init=True)
 
 
 def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
@@ -100,7 +99,7 @@ def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> 
             ungranted.append(message)
 
     box = confined(topology, leader, f"container:{namespace.holder(topology, leader)}")
-    argv, line = box.argv("sh", "-c", PSQL, "sh", place, interactive=True), b""
+    argv, line = box.command("sh", "-c", PSQL, "sh", place, stdin=True), b""
     try:
         with pipes.through("Le chargement", argv, feed, heard) as lines:
             for line in lines:

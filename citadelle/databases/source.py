@@ -18,6 +18,7 @@ ABANDONED = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE application_name = '{}' AND usename = current_user AND pid <> pg_backend_pid();
 """
+SECONDS = 600
 
 
 @dataclass(frozen=True)
@@ -44,21 +45,23 @@ class Source:
         return cls(topology.container(node), database, s.postgres_user, port=s.pg_port)
 
     def argv(self, program: str, *options: str) -> list[str]:
-        """Return docker's arguments that run one of PostgreSQL's clients on it."""
+        """Return the arguments that run one of PostgreSQL's clients on it."""
         place = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
         place += f" application_name={self.mark}"
-        who = [f"--user={self.account}"] if self.account else []
         where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
-        return ["exec", "-i", *who, self.container, program, *where, f"--dbname={place}", *options]
+        return [program, *where, f"--dbname={place}", *options]
 
     def ask(self, sql: str) -> str:
         """Return the rows of a query of the catalogue."""
         argv = self.argv("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
-        return engine.docker(*argv, stdin=sql.encode()).strip()
+        return engine.execute(
+            self.container, *argv, stdin=sql.encode(), seconds=SECONDS, user=self.account
+        ).strip()
 
     def dump(self, *options: str) -> Generator[bytes, None, None]:
         """Yield the lines of its dump, in its own encoding."""
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
+        argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:
             with pipes.through("pg_dump", argv, lambda _: None) as lines:
                 yield from lines

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE
@@ -22,15 +21,13 @@ def verified() -> dict[str, str]:
 
 def before(names: Iterable[str]) -> list[str]:
     """Return the images of earlier bundles that these were made from, by their names there."""
-    origins = {origin(image) for image in engine.inspect("image", *names)}
-    form = "--format={{.Repository}}:{{.Tag}} {{.ID}}"
-    rows = map(str.split, engine.docker("image", "ls", "--no-trunc", form).splitlines())
+    origins, rows = {*map(origin, names)}, engine.images.identifiers().items()
     return sorted(name for name, one in rows if one in origins and name not in verified())
 
 
 def require_same(image: str, verified: Mapping[str, str]) -> str:
     """Return an image's identifier, which must be the verified one: anybody can give its name."""
-    found = str(engine.inspect("image", image)[0]["Id"])
+    found = engine.images.get(image).id
     if found != verified[image]:
         raise CitadelleError(
             f"L'image {image} n'est plus celle que airgap-install a vérifiée : relancez-le."
@@ -38,7 +35,6 @@ def require_same(image: str, verified: Mapping[str, str]) -> str:
     return found
 
 
-def origin(image: Mapping[str, Any]) -> str | None:
+def origin(image: str) -> str | None:
     """Return the identifier of the bundle's image that this one was made from, if it was."""
-    labels: Mapping[str, str] = image["Config"].get("Labels") or {}
-    return labels.get("fr.citadelle.bundle")
+    return engine.images.get(image).labels.get("bundle")

@@ -1,4 +1,4 @@
-"""What compose is told: its file, the values in it, and the command lines."""
+"""What compose is told: its file, and the values in it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from citadelle.model import credentials, directory, endpoints, names, open_files
 from citadelle.model.cluster import Cluster
 from citadelle.model.disks import GAUGES, WAL, gauges
 from citadelle.model.flows import outside, published
-from citadelle.model.located import Located, Machine
+from citadelle.model.located import Machine
 from citadelle.model.networks import NETWORKS
 from citadelle.model.places import kind_of, reserved
 from citadelle.model.roles import UID
@@ -33,8 +33,6 @@ from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings
 from citadelle.model.topology import LOAD_BALANCERS, Topology
 
 TEMPLATE = "compose.yaml.j2"
-# It recreates or stops containers; PostgreSQL alone may take a minute to stop.
-SECONDS = 300
 # Beside build/compose.env.
 FILE = "compose.yaml"
 INTERNAL_SECRETS = "INTERNAL_SECRETS"
@@ -43,7 +41,7 @@ AUTHORITY = "AUTHORITY_"
 # The DNS names that were applied.
 NAMES = "DNS_NAMES"
 # On each container: the digest of its definition.
-LABEL = "fr.citadelle.definition"
+LABEL = "definition"
 # Raised when machines of this version do not work beside older ones: `roll` then leaves it to `up`.
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
@@ -240,8 +238,8 @@ def _running_tag(cluster: Cluster) -> str:
     for machine in cluster.topology.machines:
         # One that does not answer keeps nobody from working on the others.
         with suppress(CitadelleError):
-            found = engine.inspect("container", *owned(cluster, "container", [machine]))
-            for image in (str(container["Config"]["Image"]) for container in found):
+            found = engine.containers.find(*owned(cluster, "container", [machine]))
+            for image in (container.image for container in found):
                 if image.startswith(start):
                     return image.removeprefix(start)
     return images.tag(cluster.topology)
@@ -257,21 +255,15 @@ def image(cluster: Cluster, stage: str) -> str:
     return f"{cluster.name}/{stage}:{known['IMAGE_TAG']}{more}"
 
 
-def run(cluster: Cluster, *argv: str) -> str:
-    """Run a compose command on this cluster, and return its standard output."""
-    if argv[0] in ("up", "create"):
-        disks.refuse_unfinished(cluster, [word for word in argv if isinstance(word, Located)])
-    return engine.docker(*command(cluster, *argv), seconds=SECONDS)
+def project(cluster: Cluster) -> engine.compose.Project:
+    """Return the cluster as Compose has it; its services are those of ``Topology.service``."""
+    return engine.compose.Project(cluster.home.compose_env, partial(_place, cluster))
 
 
-def command(cluster: Cluster, *argv: str) -> list[str]:
-    """Return the docker arguments of a compose command on this cluster.
-
-    For the machines of what it names (``Topology.service``), or all: ``engine.docker`` gives each
-    its part, and its file.
-    """
-    named = [word for word in argv if isinstance(word, Located)]
-    everything = map(cluster.topology.service, cluster.topology.container_names)
-    machines = dict.fromkeys(word.machine for word in named or everything)
-    places = [Located(f"--file={_place(cluster, machine)}", machine) for machine in machines]
-    return ["compose", f"--env-file={cluster.home.compose_env}", *places, *argv]
+def up(
+    cluster: Cluster, *names: str, alone: bool = False, start: bool = True, orphans: bool = True
+) -> None:
+    """Create or replace containers, as `Project.up` does, unless their disks are being moved."""
+    services = [*map(cluster.topology.service, names)]
+    disks.refuse_unfinished(cluster, services)
+    project(cluster).up(*services, alone=alone, start=start, orphans=orphans)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
@@ -21,21 +19,22 @@ UNKNOWN = "unknown"
 # As long as the engine waits for a check (docker/compose.yaml.j2), and a busy machine.
 HEALTH_SECONDS = 6
 # Each container by its own name, and why some machines do not answer.
-Looked = tuple[dict[str, dict[str, Any]], dict[str, str]]
+Found = dict[str, engine.Container]
+Looked = tuple[Found, dict[str, str]]
 
 
-def inspected(cluster: Cluster, *machines: Machine) -> dict[str, dict[str, Any]]:
-    """Return what `docker inspect` says of each container that exists, by its own name."""
+def inspected(cluster: Cluster, *machines: Machine) -> Found:
+    """Return what the engines say of each container that exists, by its own name."""
     names = owned(cluster, "container", machines)
-    found = engine.inspect("container", *names)
-    return {cluster.topology.short(c["Name"]): c for c in found}
+    found = engine.containers.find(*names)
+    return {cluster.topology.short(c.name): c for c in found}
 
 
 def look(cluster: Cluster) -> Looked:
     """Return what `inspected` does of the machines that answer, and what is said of the others."""
     silent = {}
 
-    def of(machine: Machine) -> dict[str, dict[str, Any]]:
+    def of(machine: Machine) -> Found:
         try:
             return inspected(cluster, machine)
         except CitadelleError as error:
@@ -54,9 +53,9 @@ def silent(cluster: Cluster, nodes: Iterable[str]) -> list[str]:
     return [node for node in nodes if cluster.topology.machine(node).name in machines]
 
 
-def images(topology: Topology, found: dict[str, dict[str, Any]]) -> set[str]:
+def images(topology: Topology, found: Found) -> set[str]:
     """Return the identifiers of the images that containers run, each known where it runs."""
-    return {topology.there(str(one["Image"]), name) for name, one in found.items()}
+    return {topology.there(one.image_id, name) for name, one in found.items()}
 
 
 def health(cluster: Cluster) -> dict[str, str]:
@@ -73,78 +72,65 @@ def require_running(cluster: Cluster) -> None:
         raise CitadelleError(f"Arrêtés : {', '.join(down)}. « invoke up » les relance.")
 
 
-def words(
-    topology: Topology, found: dict[str, dict[str, Any]], silent: dict[str, str]
-) -> dict[str, str]:
+def words(topology: Topology, found: Found, silent: dict[str, str]) -> dict[str, str]:
     """Return one word for each container of the topology, from what `look` returned."""
     unknown = [c.name for c in topology.containers if topology.machine(c.node).name in silent]
     seen = {
-        name: _word(topology.container(name), found[name]) if name in found else "absent"
-        for name in topology.container_names
+        name: _word(found[name]) if name in found else "absent" for name in topology.container_names
     }
     cut = dict.fromkeys(disconnected(topology, found), DISCONNECTED)
     return seen | cut | dict.fromkeys(unknown, UNKNOWN)
 
 
-def disconnected(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
+def disconnected(topology: Topology, found: Found) -> list[str]:
     """Return the containers that run in the network that their holder had before it restarted.
 
     That namespace has no interface left, and their health checks, on loopback, still pass.
     """
-    started = {
-        name: datetime.fromisoformat(one["State"]["StartedAt"])
-        for name, one in found.items()
-        if one["State"]["Status"] == "running"
-    }
-    holders = {f"container:{found[name]['Id']}": since for name, since in started.items()}
+    started = {name: one.started for name, one in found.items() if one.status == "running"}
+    holders = {found[name].id: since for name, since in started.items()}
     return [
         name
         for name in topology.container_names
-        if name in started
-        and started[name] < holders.get(found[name]["HostConfig"]["NetworkMode"], started[name])
+        if name in started and started[name] < holders.get(found[name].joined, started[name])
     ]
 
 
-def _word(container: str, inspected: dict[str, Any]) -> str:
-    state = inspected["State"]
-    if state["Status"] != "running":
-        return str(state["Status"])
-    word = str(state.get("Health", {}).get("Status", "healthy"))
+def _word(container: engine.Container) -> str:
+    if container.status != "running":
+        return container.status
     # The engine asks every fifteen seconds: whoever waits asks himself.
-    if word != "healthy" and _answers(container, inspected["Config"]["Healthcheck"]["Test"]):
-        return "healthy"
-    return word
+    return "healthy" if container.health == "healthy" or _answers(container) else container.health
 
 
-def _answers(container: str, test: list[str]) -> bool:
+def _answers(container: engine.Container) -> bool:
     """Tell whether a container passes its own health check now."""
-    argv = test[1:] if test[0] == "CMD" else ["sh", "-c", *test[1:]]
     try:
-        engine.execute(container, *argv, seconds=HEALTH_SECONDS)
+        engine.execute(container.name, *container.health_check, seconds=HEALTH_SECONDS)
     except CitadelleError:
         return False
     return True
 
 
-def unstarted(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
+def unstarted(topology: Topology, found: Found) -> list[str]:
     """Return the containers that the engine failed to start, those that hold a network first.
 
     What somebody stopped or killed bears no error.
     """
-    return [name for name in _down(topology, found) if found[name]["State"]["Error"]]
+    return [name for name in _down(topology, found) if found[name].error]
 
 
-def without_disk(found: dict[str, dict[str, Any]]) -> list[str]:
+def without_disk(found: Found) -> list[str]:
     """Return, in French, the nodes that the engine could not start for want of a disk."""
-    errors = {name: one["State"].get("Error", "") for name, one in found.items() if "-" not in name}
+    errors = {name: one.error for name, one in found.items() if "-" not in name}
     return [
         f"{node} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
         for node, error in errors.items()
-        if (disk := engine.unmounted(error)) and not found[node]["State"]["Running"]
+        if (disk := engine.unmounted(error)) and not found[node].running
     ]
 
 
-def stopped(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
+def stopped(topology: Topology, found: Found) -> list[str]:
     """Return the containers that are absent or down, though the engine did not fail to start."""
     failed, down = unstarted(topology, found), _down(topology, found)
     return [
@@ -152,12 +138,12 @@ def stopped(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
     ]
 
 
-def _down(topology: Topology, found: dict[str, dict[str, Any]]) -> list[str]:
+def _down(topology: Topology, found: Found) -> list[str]:
     """Return the containers that do not run; a lost site's are forbidden to (recovery/fence.py)."""
     return [
         name
         for name in topology.container_names
         if name in found
-        and found[name]["State"]["Status"] in ("created", "exited")
-        and found[name]["HostConfig"]["RestartPolicy"]["Name"] != "no"
+        and found[name].status in ("created", "exited")
+        and found[name].restart_policy != "no"
     ]

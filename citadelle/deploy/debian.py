@@ -45,13 +45,13 @@ def base_image(settings: Settings) -> str:
 
 def identity(image: str) -> str:
     """Return an image as ``name@sha256:...``: its registry's digest, or else the engine's own."""
-    found = engine.inspect("image", image)[0]
-    return str(next(iter(found["RepoDigests"]), f"{image}@{found['Id']}"))
+    found = engine.images.get(image)
+    return next(iter(found.registry_digests), f"{image}@{found.id}")
 
 
 def _tell_unpinned(image: str) -> None:
     """Give the name that stands for this very image; one that came from no registry has none."""
-    if "@" not in image and engine.inspect("image", image)[0]["RepoDigests"]:
+    if "@" not in image and engine.images.get(image).registry_digests:
         console.print(
             f"  [yellow]![/] {image} peut désigner demain une autre image. Pour garder celle-ci, "
             f"dans .env : BASE_IMAGE={identity(image)}",
@@ -61,7 +61,7 @@ def _tell_unpinned(image: str) -> None:
 
 def _present(image: str) -> bool:
     try:
-        engine.inspect("image", image)
+        engine.images.get(image)
     except CitadelleError:
         return False
     return True
@@ -69,7 +69,7 @@ def _present(image: str) -> bool:
 
 def _pulled(image: str) -> bool:
     try:
-        engine.docker("pull", "--quiet", image, seconds=PULL_SECONDS)
+        engine.images.pull(image, PULL_SECONDS)
     except CitadelleError:
         return False
     return True
@@ -131,5 +131,4 @@ def _make(image: str, lines: list[str]) -> None:
         if result.returncode:
             said = "\n".join(result.stderr.strip().splitlines()[-engine.ERROR_LINES :])
             raise CitadelleError(f"mmdebstrap a échoué (miroir joignable ?) : {said}")
-        label = f"--change=LABEL fr.citadelle.base={image.partition(':')[2]}"
-        engine.docker("import", label, str(archive), image)
+        engine.images.create(image, archive, base=image.partition(":")[2])

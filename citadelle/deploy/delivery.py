@@ -11,17 +11,17 @@ import io
 import tarfile
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
-from citadelle.clients.confined import WRITE_ANY, Confined, labels, owned
+from citadelle.clients.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import disks, reloadable, render
 from citadelle.model import directory as ldap
 from citadelle.model.cluster import Cluster
-from citadelle.model.disks import devices
+from citadelle.model.disks import devices, owner
 from citadelle.model.inventory import TRUSTED, certificates
 from citadelle.model.located import Located, Machine
 from citadelle.model.roles import Container, Role, reader
@@ -34,7 +34,7 @@ MODE = 0o400
 # Roles that call servers outside the cluster, and the variable that names those servers' authority.
 OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA", Role.S3: "BACKUP_S3_CA"}
 # On each container: the digest of what it read at its start.
-LABEL = "fr.citadelle.config"
+LABEL = "config"
 
 # Runs in the short-lived container: /new is a tmpfs, /volumes/<name> each container's volume. With
 # an argument, files that the archive lacks stay. Prints the names of the volumes that it changed.
@@ -213,7 +213,9 @@ def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
         disks.create(cluster, machine, [name for name, there in known if there == machine])
         for name in wanted:
             if name.machine == machine and (name, machine) not in known:
-                engine.docker("volume", "create", *labels(cluster), name)
+                engine.volumes.create(
+                    name, labels(cluster), owner=owner(name.removeprefix(f"{cluster.name}_"))
+                )
 
     engine.each(machines or cluster.topology.machines, create)
 
@@ -230,9 +232,10 @@ def deliver(
 
     def fill(machine: Machine) -> list[str]:
         own = [c for c in readers if cluster.topology.machine(c.node) == machine]
-        mounts = [f"--volume={cluster.name}_conf-{c.name}:/volumes/{c.name}" for c in own]
-        options = ["--tmpfs=/new", *mounts]
-        writer = Confined(Located(image, machine), user=0, rights=WRITE_ANY, options=options)
+        mounts = [Volume(f"{cluster.name}_conf-{c.name}", f"/volumes/{c.name}") for c in own]
+        writer = Confined(
+            Located(image, machine), user=0, rights=WRITE_ANY, mounts=[Tmpfs("/new"), *mounts]
+        )
         partly = ("sh", "partly") if only else ()
         return writer.run("sh", "-c", SCRIPT, *partly, stdin=tar(cluster, own, only)).split()
 
@@ -240,13 +243,13 @@ def deliver(
 
 
 def listing(
-    cluster: Cluster, found: Mapping[str, Any], only: Collection[str] = ()
+    cluster: Cluster, found: Mapping[str, engine.Container], only: Collection[str] = ()
 ) -> dict[str, dict[str, Delivered]]:
     """Return what the readers' volumes hold, on the machines that have ``found`` containers."""
     topology = cluster.topology
     # Any image will do, and one in use is surely there.
     tools = {
-        topology.container(name).machine: str(found[name]["Image"])
+        topology.container(name).machine: found[name].image_id
         for name in topology.holders
         if name in found
     }
@@ -255,9 +258,13 @@ def listing(
         known = owned(cluster, "volume", [machine])
         own = [c.name for c in topology.readers if topology.machine(c.node) == machine]
         volumes_ = {name: f"{cluster.name}_conf-{name}" for name in own if name in (only or own)}
-        mounts = [f"--volume={v}:/volumes/{name}:ro" for name, v in volumes_.items() if v in known]
+        mounts = [
+            Volume(v, f"/volumes/{name}", read_only=True)
+            for name, v in volumes_.items()
+            if v in known
+        ]
         image = Located(tools[machine], machine)
-        reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], options=mounts)
+        reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
         return reader_.run("sh", "-c", LISTING).splitlines() if mounts else []
 
     rows = [line.partition("  ./") for lines in engine.each(tools, read).values() for line in lines]
@@ -272,10 +279,7 @@ def listing(
 
 def pending(cluster: Cluster) -> list[str]:
     """Return the containers that do not run with the files of today (or do not run at all)."""
-    current = {}
-    found = owned(cluster, "container")
-    for container in engine.inspect("container", *found):
-        name = cluster.topology.short(container["Name"])
-        current[name] = container["Config"]["Labels"].get(LABEL)
+    found = engine.containers.find(*owned(cluster, "container"))
+    current = {cluster.topology.short(one.name): one.labels.get(LABEL) for one in found}
     wanted = digests(cluster)
     return [c.name for c in cluster.topology.containers if current.get(c.name) != wanted[c.name]]

@@ -188,8 +188,7 @@ def create(cluster: Cluster, machine: Machine, known: Collection[str]) -> None:
     require(cluster, store, new, [])
     for volume in new:
         if volume not in wanted:
-            options = (*labels(cluster), *disks.bind(bound[volume]))
-            engine.docker("volume", "create", *options, store.name(volume))
+            engine.volumes.create(store.name(volume), labels(cluster), bound[volume])
         else:
             later = is_wal(volume) and store.name(f"data-{node_of(volume)}") in known
             disks.add(cluster, machine, volume, ENGINE if later else wanted[volume])

@@ -53,10 +53,9 @@ def as_of(home: Home, images: set[str]) -> date | None:
 @functools.cache
 def _made(image: str) -> date | None:
     """Return the day of an image's oldest layer made by apt: the builder may have reused it."""
-    argv = ("image", "history", "--no-trunc", "--format={{.CreatedAt}} {{.CreatedBy}}", image)
     try:
-        layers = engine.docker(*argv).splitlines()
+        layers = engine.images.history(image)
     except CitadelleError:  # removed while its container runs on
         return None
-    days = [datetime.fromisoformat(one.split()[0]) for one in layers if "apt-get update" in one]
+    days = [one.created for one in layers if "apt-get update" in one.command]
     return min(days).date() if days else None

@@ -17,8 +17,8 @@ from citadelle.base import files, lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.base.workspace import SITE
-from citadelle.clients import engine, proxies
-from citadelle.clients.confined import Confined, owned
+from citadelle.clients import engine
+from citadelle.clients.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import bundled, containers, debian, images, packages, shipping
 from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
@@ -33,7 +33,6 @@ CONTEXT = SITE / "build" / "images"
 BUILD_SECONDS = 1800
 # An interrupted build goes on with the packages that it began with, if they are no older.
 RESUMED = timedelta(hours=3)
-NO_CACHE = "--no-cache"
 # The stages that make Patroni's wheels, and that install them.
 WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
 # A build waits for the mirror and the disk as much as it computes.
@@ -51,8 +50,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
     _adopt(cluster, steps)
     made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
     if made:
-        options = [NO_CACHE] if anew else []
-        _make(cluster, steps, images.current_edition(), made, *options)
+        _make(cluster, steps, images.current_edition(), made, cache=not anew)
     listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
     if made or not listing.is_file():
         with steps.step("Liste des paquets de chaque image"):
@@ -70,9 +68,7 @@ def send(cluster: Cluster, steps: Steps) -> None:
 def take_running(cluster: Cluster, steps: Steps) -> None:
     """Have here the images that run: made anew, they would replace every container at once."""
     found, known = containers.look(cluster)[0], images.known()
-    lacking = {
-        image: name for name, c in found.items() if (image := c["Config"]["Image"]) not in known
-    }
+    lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
     if lacking:
         machine = cluster.topology.container(next(iter(lacking.values()))).machine
         take(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
@@ -105,8 +101,7 @@ def apart(settings: Settings, folder: Path) -> str:
         recipe.update(path.read_bytes())
     found = f"citadelle-{folder.name}:{recipe.hexdigest()[:12]}"
     if found not in images.known():
-        base = f"--build-arg=BASE={debian.base_image(settings)}"
-        engine.docker("build", f"--tag={found}", base, str(folder), seconds=BUILD_SECONDS)
+        engine.images.build(folder, found, arguments={"BASE": debian.base_image(settings)})
     return found
 
 
@@ -136,7 +131,7 @@ def _write_edition(edition: str) -> None:
 
 
 def _make(
-    cluster: Cluster, steps: Steps, edition: str, stages: Sequence[str], *options: str
+    cluster: Cluster, steps: Steps, edition: str, stages: Sequence[str], *, cache: bool = True
 ) -> None:
     """Build images of an edition, each as soon as the stages that it needs are built."""
     # Wheels and build contexts are the checkout's, whatever the cluster.
@@ -151,9 +146,8 @@ def _make(
                 _wheels(cluster.topology, base, _labels(cluster))
             elif stage in stages:
                 image = images.name(cluster.topology, stage, edition)
-                with images.naming(image, taken=NO_CACHE in options) as named:
-                    _build(stage, arguments, named, *_marks(labels), *options)
-            elif NO_CACHE not in options:
+                _build(stage, arguments, image, labels, cache=cache)
+            elif cache:
                 # Into the builder's cache, once: the images that need it share its layers.
                 _build(stage, arguments)
 
@@ -221,17 +215,9 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
     for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
         origin = bundled.require_same(brought[stage], verified)
         mine = images.name(cluster.topology, stage)
-        own = engine.inspect("image", *({mine} & present))
-        if own and origin == bundled.origin(own[0]):
-            continue
-        with steps.step(f"Image {stage}, du bundle"), images.naming(mine, taken=bool(own)) as named:
-            marks = _marks({**_labels(cluster), "bundle": origin})
-            source = f"FROM {brought[stage]}\n".encode()
-            engine.docker("build", named, *marks, "-", stdin=source)
-
-
-def _marks(labels: dict[str, str]) -> list[str]:
-    return [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
+        if mine not in present or origin != bundled.origin(mine):
+            with steps.step(f"Image {stage}, du bundle"):
+                engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
 
 
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
@@ -240,19 +226,25 @@ def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
     return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}
 
 
-def _build(stage: str, arguments: dict[str, str], *options: str) -> None:
+def _build(
+    stage: str,
+    arguments: dict[str, str],
+    name: str = "",
+    labels: dict[str, str] | None = None,
+    *,
+    cache: bool = True,
+) -> None:
     """Build one stage, from a context of its own: the sources, and the wheels if it needs them."""
     recipe = _dockerfile()
-    given = [f"--build-arg={key}={value}" for key, value in arguments.items()]
-    given += proxies.for_build()
     with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
         context = Path(scratch) / stage
         images.copy_sources(context)
         (context / "Dockerfile").write_text(recipe.only(stage), encoding="utf-8")
         if WHEEL_INSTALLER in recipe.closure([stage]):
             shutil.copytree(WHEELS, context / "wheels")
-        argv = ["build", f"--target={stage}", "--force-rm", *options, *given, str(context)]
-        engine.docker(*argv, seconds=BUILD_SECONDS)
+        engine.images.build(
+            context, name, target=stage, arguments=arguments, labels=labels, cache=cache
+        )
 
 
 def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
@@ -263,7 +255,7 @@ def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
         return
     builder = images.name(topology, WHEEL_BUILDER)
     arguments = _arguments(topology, base, images.current_edition())
-    _build(WHEEL_BUILDER, arguments, f"--tag={builder}", *_marks(labels))
+    _build(WHEEL_BUILDER, arguments, builder, labels)
     with tempfile.TemporaryDirectory(dir=_parent(WHEELS)) as scratch:
         _run_pip(builder, Path(scratch))
         wheels = sorted(Path(scratch).glob("*.whl"))
@@ -282,18 +274,27 @@ def _parent(path: Path) -> Path:
 
 def _run_pip(builder: str, target: Path) -> None:
     """Run pip in the builder; this container alone gets the host's CA bundle and pip settings."""
-    options = ["--tmpfs=/tmp:exec", "--env=HOME=/tmp"]  # what pip compiles there, it runs
+    scratch = Tmpfs(options="exec")  # what pip compiles there, it runs
+    mounts: list[Mount] = [scratch, Bind(str(target), "/wheels")]
+    mounts += [Bind(str(images.LOCK), "/requirements.lock", read_only=True)]
+    environment = {"HOME": scratch.place}
     bundle = os.environ.get("PIP_CERT") or os.environ.get("SSL_CERT_FILE")
     if bundle and Path(bundle).is_file():
-        options += [f"--volume={bundle}:/ca.crt:ro", "--env=PIP_CERT=/ca.crt"]
-    passed = ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT")
-    options += proxies.for_download()
-    options += [f"--env={variable}" for variable in passed if variable in os.environ]
-    options += [f"--volume={images.LOCK}:/requirements.lock:ro", f"--volume={target}:/wheels"]
+        mounts += [Bind(bundle, "/ca.crt", read_only=True)]
+        environment["PIP_CERT"] = "/ca.crt"
+    passed = [name for name in ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT") if name in os.environ]
     pip = "python3 -m pip wheel --no-cache-dir --no-build-isolation --require-hashes"
     command = f"{pip} --requirement /requirements.lock --wheel-dir /wheels"
     owner = f"{os.getuid()}:{os.getgid()}"
-    container = Confined(builder, network="bridge", user=owner, options=options)
+    container = Confined(
+        builder,
+        "bridge",
+        owner,
+        mounts=mounts,
+        environment=environment,
+        inherited=passed,
+        downloads=True,
+    )
     container.run("sh", "-c", command, seconds=BUILD_SECONDS)
 
 

@@ -7,9 +7,7 @@ The tag is the digest of what this project puts in, then the *edition* of Debian
 from __future__ import annotations
 
 import hashlib
-import tempfile
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from pathlib import Path
 
 from citadelle.base import files
@@ -131,24 +129,7 @@ def _own(topology: Topology) -> str:
 
 def known(pattern: str = "") -> set[str]:
     """Return the names of the engine's images, or of those that match: it sizes each one listed."""
-    argv = ("image", "ls", "--format", "{{.Repository}}:{{.Tag}}", *filter(None, [pattern]))
-    return set(engine.docker(*argv).split())
-
-
-@contextmanager
-def naming(image: str, *, taken: bool) -> Iterator[str]:
-    """Yield the option by which a build gives its image a name, which another may have ``taken``.
-
-    With containerd's store, `build --tag` removes that other one even while containers run it
-    (Docker 28.5), and commands start their tools from it; `image tag` leaves it, without a name.
-    """
-    if not taken:
-        yield f"--tag={image}"
-        return
-    with tempfile.TemporaryDirectory() as scratch:
-        built = Path(scratch) / "image"
-        yield f"--iidfile={built}"
-        engine.docker("image", "tag", built.read_text(encoding="ascii").strip(), image)
+    return {*engine.images.identifiers(pattern)}
 
 
 def sizes(topology: Topology) -> dict[str, int]:
@@ -158,8 +139,7 @@ def sizes(topology: Topology) -> dict[str, int]:
 
 def size(image: str) -> int:
     """Return an image's size unpacked; with containerd's store, `inspect` gives it compressed."""
-    layers = engine.docker("image", "history", "--human=false", "--format={{.Size}}", image)
-    return sum(map(int, layers.split()))
+    return sum(step.size for step in engine.images.history(image))
 
 
 def latest_edition(topology: Topology, present: set[str] | None = None) -> str:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from citadelle.base import files
-from citadelle.clients import engine
 from citadelle.deploy import bundled, images
 from citadelle.model.cluster import Cluster
 
@@ -21,7 +20,7 @@ def remember(cluster: Cluster, place: Path) -> None:
 def warnings(cluster: Cluster) -> Iterator[str]:
     """Yield, in French, that a disaster recovery would have to build other images."""
     image = images.name(cluster.topology, "pg")
-    here = engine.inspect("image", *({image} & images.known()))
+    here = {image} & images.known()
     if image not in _kept(cluster) and not any(map(bundled.origin, here)):
         yield (
             "les images qui relisent ces sauvegardes ne sont gardées nulle part : sans Internet, "

@@ -12,12 +12,10 @@ from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, proxies
-from citadelle.clients.confined import Confined
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined, Tmpfs
 
 NOBODY = 65534
-# An image that is gone is not looked for in a registry, where a stranger could have put one.
-LOCAL = "--pull=never"
 # dpkg-query(1): what identifies a package, and its source, which Debian's advisories name; then the
 # Python projects of the role.
 _READ = r"""
@@ -73,7 +71,7 @@ class Newer:
 
 def installed(image: str) -> list[Package]:
     """Return what an image holds; it gets no network."""
-    said = Confined(image, user=NOBODY, options=(LOCAL,)).run("sh", "-c", _READ)
+    said = Confined(image, user=NOBODY).run("sh", "-c", _READ)
     return sorted(_package(*line.split("\t")) for line in said.splitlines())
 
 
@@ -89,7 +87,7 @@ def record(path: Path, images: Mapping[str, str]) -> None:
     rows = [("image", "sorte", "nom", "version", "architecture", "source", "version source")]
     found = installed_in(images.values())
     for stage, image in images.items():
-        rows.append((stage, "image", image, engine.inspect("image", image)[0]["Id"], "", "", ""))
+        rows.append((stage, "image", image, engine.images.get(image).id, "", "", ""))
         rows += [(stage, *astuple(package)) for package in found[image]]
     files.replace(path, "".join("\t".join(row) + "\n" for row in rows).encode())
 
@@ -107,8 +105,7 @@ def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
     Raises:
         CitadelleError: a mirror does not answer: nothing can be told then.
     """
-    options = ("--tmpfs=/tmp", LOCAL, *proxies.for_download())
-    asking = Confined(judge, "bridge", NOBODY, options=options)
+    asking = Confined(judge, "bridge", NOBODY, mounts=[Tmpfs()], downloads=True)
     try:
         said = asking.run("sh", "-c", _ASK, stdin=_databases(held), seconds=_MIRROR_SECONDS)
     except CitadelleError as error:

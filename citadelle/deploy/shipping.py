@@ -16,12 +16,11 @@ from citadelle.base.progress import POLL_SECONDS, Steps
 from citadelle.clients import engine
 from citadelle.model.located import HERE, Machine
 
-# A gigabyte by a line of 10 Mbit/s.
-SHIP_SECONDS = 1800
+SHIP_SECONDS = engine.images.SECONDS
 # What an image is, whoever keeps it. Not its identifier: that is the configuration's digest for an
 # engine of one kind, the manifest's for one with containerd's store (moby, image/store.go,
 # daemon/containerd/image.go).
-CONTENT = "{{json .RootFS.Layers}} {{json .Config.Labels}}"
+Content = tuple[tuple[str, ...], Mapping[str, str]]
 
 
 def ship(images: Mapping[Machine, Collection[str]], folder: Path, steps: Steps) -> None:
@@ -49,19 +48,15 @@ def take(names: Collection[str], machine: Machine, folder: Path, steps: Steps) -
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         archive = Path(scratch) / "images.tar"
         with steps.step(f"Images de {machine.name}"):
-            save = ("save", f"--output={archive}", *names)
-            engine.docker(*save, seconds=SHIP_SECONDS, on=machine)
-            engine.docker("load", f"--input={archive}", seconds=SHIP_SECONDS)
+            engine.images.save(names, archive, machine)
+            engine.images.load(archive)
 
 
-def contents(machine: Machine, names: Iterable[str]) -> dict[str, str]:
+def contents(machine: Machine, names: Iterable[str]) -> dict[str, Content]:
     """Return what the images of these names are, on a machine; nothing of those that it has not."""
-    form = "--format={{.Repository}}:{{.Tag}}"
-    present = set(engine.docker("image", "ls", form, on=machine).split())
-    if not (known := [name for name in names if name in present]):
-        return {}
-    said = engine.docker("image", "inspect", f"--format={CONTENT}", *known, on=machine)
-    return dict(zip(known, said.splitlines(), strict=True))
+    present = engine.images.identifiers(machine=machine)
+    found = {name: engine.images.get(present[name]) for name in names if name in present}
+    return {name: (image.layers, image.labels) for name, image in found.items()}
 
 
 def _ship(names: list[str], machines: list[Machine], folder: Path, steps: Steps) -> None:
@@ -69,7 +64,7 @@ def _ship(names: list[str], machines: list[Machine], folder: Path, steps: Steps)
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         archive = Path(scratch) / "images.tar"
         with steps.step(f"Images pour {where}"):
-            engine.docker("save", f"--output={archive}", *names, seconds=SHIP_SECONDS)
+            engine.images.save(names, archive)
         with steps.step(f"Envoi à {where} ({archive.stat().st_size >> 20} Mio)") as tell:
             _load(archive, machines, tell)
 
@@ -85,13 +80,18 @@ def _load(archive: Path, machines: list[Machine], tell: Callable[[str], None]) -
             tell(", ".join(f"{m.name} {100 * read[m] // size} %" for m in machines))
             time.sleep(POLL_SECONDS)
         failed = [_reason(machine, load) for machine, load in loads.items() if load.poll() != 0]
+        for machine, load in loads.items():
+            if load.returncode == 0:
+                engine.images.rename_loaded(load.communicate()[0], machine)
     if failed:
         raise CitadelleError("\n".join(failed))
 
 
 @contextmanager
 def _started(file: IO[bytes], machine: Machine) -> Iterator[subprocess.Popen[str]]:
-    with engine.fed(file, "load", on=machine) as load:
+    """Start a load, which shares the file's position: that is how far it has read."""
+    line, pipe = engine.images.load_command(machine), subprocess.PIPE
+    with subprocess.Popen(line, stdin=file, stdout=pipe, stderr=pipe, text=True) as load:
         try:
             yield load
         finally:

@@ -11,11 +11,12 @@ from citadelle.model.roles import OPERATOR, TOOLS
 
 
 def command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
-    """Return the docker arguments that run a program there, in a container that goes with it."""
+    """Return a command line that runs a program there, in a container that goes with it."""
     compose.ensure(cluster)
     found = _placed(cluster)
-    options = ("--rm", "--no-deps", *(() if terminal else ("--no-TTY",)))
-    return compose.command(found, "run", *options, found.topology.service(TOOLS), *argv)
+    return compose.project(found).run_command(
+        found.topology.service(TOOLS), *argv, terminal=terminal
+    )
 
 
 def _placed(cluster: Cluster) -> Cluster:

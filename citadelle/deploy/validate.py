@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Container, Role, reader
@@ -105,7 +105,7 @@ def _empty(cluster: Cluster, image: str, script: str) -> str:
     text = render.files(cluster.topology, node, "")["postgresql.base.conf"]
     shared = s.pg_shared | {"max_connections": s.pg_max_connections}
     options = [f"-c{name}={value}" for name, value in shared.items()]
-    machine = Confined(image, user=uid, options=[f"--tmpfs=/tmp:mode=0700,uid={uid}"])
+    machine = Confined(image, user=uid, mounts=[Tmpfs(owner=uid)])
     return machine.run("bash", "-euc", script, s.pg_bin, *options, stdin=text.encode())
 
 
@@ -128,13 +128,13 @@ def _check(cluster: Cluster, container: Container) -> None:
     program = VALIDATORS[container.role]
     # The account that compose.yaml gives the container: it must be able to read the files.
     uid = reader(container.role)
-    places = ("--tmpfs=/run/haproxy", f"--tmpfs={PLACE}:mode=0700,uid={uid}")
+    places = (Tmpfs("/run/haproxy"), Tmpfs(PLACE, uid))
     # Its directories are read-only, and an account 0 without rights cannot write there: they are
     # made first, and left as they are.
     unpack = f"mkdir {PLACE}/tls && tar -x -C {PLACE} --strip-components=1 --no-overwrite-dir"
     script, files = f"{unpack} && exec {shlex.join(program)}", delivery.tar(cluster, [container])
     try:
-        Confined(image, network, uid, options=places).run("sh", "-c", script, stdin=files)
+        Confined(image, network, uid, mounts=places).run("sh", "-c", script, stdin=files)
     except CitadelleError as error:
         raise CitadelleError(
             f"Configuration de {container.name} refusée par {program[0]} : {error}\n"

@@ -10,7 +10,7 @@ from citadelle.clients.confined import Confined
 from citadelle.deploy import compose
 from citadelle.model import names
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Located, Machine
+from citadelle.model.located import Machine
 from citadelle.model.settings import Settings
 
 # As docker/pod/resolver.py asks; getent's code 2 is « not found ».
@@ -35,19 +35,17 @@ def check(cluster: Cluster) -> None:
 
 
 def _problems(cluster: Cluster, machine: Machine, new: set[str]) -> Iterator[str]:
-    listed = ("image", "ls", "--format={{.Repository}}:{{.Tag}}", f"{cluster.name}/pod")
-    images = [one for one in engine.docker(*listed, on=machine).split() if "<none>" not in one]
+    images = [*engine.images.identifiers(f"{cluster.name}/pod", machine)]
     for name in sorted(new) if images else ():
         try:
-            addresses(cluster.settings, Located(images[0], machine), name)
+            addresses(cluster.settings, images[0], name)
         except CitadelleError as error:
             yield f"{machine.name} : {error}" if cluster.topology.several else str(error)
 
 
 def addresses(s: Settings, image: str, name: str) -> list[str]:
     """Return those of a name, asked where the image is; CitadelleError when none may be called."""
-    options = [f"--dns={server}" for server in s.dns_servers]
-    asking = Confined(image, network="host", user=names.RESOLVER_UID, options=options)
+    asking = Confined(image, network="host", user=names.RESOLVER_UID, dns=s.dns_servers)
     said = asking.run("sh", "-c", LOOKUP, "lookup", f"{name}." if "." in name else name)
     answer = sorted({line.split()[0] for line in said.splitlines()})
     if good := [one for one in answer if names.is_allowed(s, one)]:

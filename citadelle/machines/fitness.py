@@ -36,7 +36,7 @@ class Fitness:
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     """Look at every machine, then at the ways between those that answer."""
     doors = entrances(cluster.topology)
-    with steps.step("Chaque machine : SSH, Docker, horloge, place, ports"):
+    with steps.step("Chaque machine : SSH, moteur, horloge, place, ports"):
         found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, doors))
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
         closed = _closed(found, doors)
@@ -60,7 +60,7 @@ def _closed(found: dict[Machine, Fitness], doors: Iterable[Entrance]) -> list[Cl
         machine: one.free
         for machine, one in found.items()
         if (seen := one.seen) and seen.engine
-        if not [*hardening.blocking(seen.facts, seen.engine), *hardening.broken(seen.facts)]
+        if not [*survey.blocking(seen), *hardening.broken(seen.facts)]
     }
     ways = [
         replace(door, sources=tuple(source for source in door.sources if found[source].seen))
@@ -106,6 +106,4 @@ def show(found: dict[Machine, Fitness]) -> Table:
 
 def _ready(seen: Survey) -> str:
     memory, disk = (decimal(seen.number(fact) / 2**20) for fact in ("memory", "disk"))
-    return (
-        f"Docker {seen.engine['ServerVersion']}, libres : mémoire {memory} Gio, disque {disk} Gio"
-    )
+    return f"{seen.engine}, libres : mémoire {memory} Gio, disque {disk} Gio"

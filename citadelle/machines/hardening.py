@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 Facts = Mapping[str, Sequence[str]]
 
@@ -13,6 +12,7 @@ MODULES = (
     "xt_nat xt_tcpudp nft_connlimit nft_ct nft_limit nft_log nfnetlink_log nft_masq nft_nat "
     "nft_reject_inet"
 )
+# After survey.LOOK, which names the engine's $service.
 # sysctl.d(5): by file name, /etc first for one name; sysctl(8) then reads /etc/sysctl.conf.
 LOOK = rf"""
 folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
@@ -31,17 +31,16 @@ kernel=/lib/modules/$(uname -r)
   echo "unloaded=$module"
   modinfo $module >/dev/null 2>&1 || echo "absent=$module"
 done
-if [ -d /run/systemd/system ]; then for unit in docker citadelle-noeuds citadelle-reseau; do
+if [ -d /run/systemd/system ]; then for unit in $service citadelle-noeuds citadelle-reseau; do
   systemctl -q is-enabled $unit 2>/dev/null && systemctl -q is-active $unit || echo "unit=$unit"
 done; fi
 [ ! -e /run/citadelle-reseau/regles-perdues ] || echo rules=lost
 """
 
 
-def blocking(facts: Facts, engine: Mapping[str, Any]) -> Iterator[str]:
+def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
     """Yield, in French, why no pod would work there."""
-    options = " ".join(engine.get("SecurityOptions") or ())
-    if "name=userns" in options:
+    if remaps:
         yield (
             "Docker décale les comptes, ce qui ferme aux nœuds les disques et le réseau de la "
             "machine : ôtez « userns-remap » de /etc/docker/daemon.json, puis redémarrez Docker"
@@ -64,7 +63,9 @@ def broken(facts: Facts) -> Iterator[str]:
     """Yield why the pods of a machine whose engine runs are cut from the others now."""
     if "0" in facts.get("forwards", ()):
         yield "net.ipv4.ip_forward = 0 : « sudo sysctl net.ipv4.ip_forward=1 »"
-    if "rules" in facts:
+    if "rules" in facts and facts.get("engine", [""])[0] == "Podman":
+        yield "les règles de pare-feu de Podman manquent : « journalctl -u citadelle-reseau »"
+    elif "rules" in facts:
         yield (
             "les règles de pare-feu de Docker manquent : « sudo systemctl restart docker » (et "
             'pas de « "iptables": false » dans /etc/docker/daemon.json)'

@@ -17,10 +17,10 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine, volumes
 from citadelle.clients.confined import owned
 from citadelle.deploy import compose, images
-from citadelle.machines import hardening, survey, vip
+from citadelle.machines import survey, vip
 from citadelle.model import credentials
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.located import HERE, Machine
 from citadelle.model.places import NODE, refusal
 from citadelle.model.roles import UID, Role
 from citadelle.model.settings import FROZEN, MAJOR
@@ -107,9 +107,7 @@ def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
     """Refuse a machine on which pods would not work, unless it has some already."""
     if not owned(cluster, "container", [machine]):
         seen = survey.look(machine)
-        yield from (
-            f"{machine.name} : {one}." for one in hardening.blocking(seen.facts, seen.engine)
-        )
+        yield from (f"{machine.name} : {one}." for one in survey.blocking(seen))
 
 
 def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:
@@ -143,7 +141,7 @@ def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:
         foreign = set(engine.names(kind, machines=[machine], cluster=cluster.name))
         foreign -= set(engine.names(kind, machines=[machine], cluster=cluster.name, ca=ours))
         if foreign:
-            authority = _authority(kind, min(foreign))
+            authority = engine.labels_of(kind, min(foreign)).get("ca", "inconnue")
             more = f" (et {quantity(len(foreign) - 1, 'autre')})" if len(foreign) > 1 else ""
             yield (
                 f"Le {french} {min(foreign)}{more} appartient à un "
@@ -182,12 +180,6 @@ def _frozen(cluster: Cluster) -> Iterator[str]:
             )
 
 
-def _authority(kind: str, name: str) -> str:
-    found = engine.inspect(kind, name)[0]
-    labels = found.get("Labels") or found.get("Config", {}).get("Labels") or {}
-    return str(labels.get("fr.citadelle.ca", "inconnue"))
-
-
 def _busy_ports(cluster: Cluster) -> Iterator[str]:
     """Name every published port that something else already holds."""
     ours = set(_published(engine.names("container", ca=pki.fingerprint(cluster.home))))
@@ -207,10 +199,8 @@ def _busy_ports(cluster: Cluster) -> Iterator[str]:
 
 
 def _published(containers: list[str]) -> Iterator[tuple[str, int]]:
-    for found in engine.inspect("container", *containers):
-        for bindings in (found["HostConfig"]["PortBindings"] or {}).values():
-            for binding in bindings if found["State"]["Running"] else []:
-                yield binding["HostIp"], int(binding["HostPort"])
+    for found in engine.containers.find(*containers):
+        yield from ((port.address, int(port.number)) for port in found.ports if found.running)
 
 
 def _unusable(host: str, port: int) -> int | None:
@@ -229,8 +219,9 @@ def _unusable(host: str, port: int) -> int | None:
 
 def _holder(port: int) -> str:
     """Return who listens on a port, as far as the operator's account may know."""
-    for name in engine.docker("ps", f"--filter=publish={port}", "--format={{.Names}}").split():
-        return f" par le conteneur {name}"
+    for container in engine.containers.everything():
+        if container.running and any(one.number == str(port) for one in container.ports):
+            return f" par le conteneur {container.name}"
     if shutil.which("ss"):
         line = ("ss", "--no-header", "--listening", "--tcp", "--processes", f"sport = :{port}")
         # Only a help to the reader: an ss that fails names nobody.
@@ -243,18 +234,14 @@ def _holder(port: int) -> str:
 def _busy_subnet(topology: Topology, machine: Machine) -> Iterator[str]:
     """Name a Docker network of another cluster or project that overlaps SUBNET."""
     own = topology.settings.cluster_name
-    networks = engine.docker("network", "ls", "-q", on=machine).split()
-    for found in engine.inspect("network", *(Located(name, machine) for name in networks)):
-        if (found.get("Labels") or {}).get("fr.citadelle.cluster") == own:
-            continue
-        for config in found["IPAM"]["Config"] or []:
-            text = config.get("Subnet", "")
+    for found in engine.networks.everything(machine):
+        for text in found.subnets if found.labels.get("cluster") != own else ():
             if re.fullmatch(r"[\d./]+", text) and IPv4Network(text).overlaps(
                 topology.settings.subnet
             ):
                 yield (
                     f"SUBNET = {topology.settings.subnet} recouvre le réseau Docker "
-                    f"{found['Name']} ({text}) : choisissez-en un autre dans .env."
+                    f"{found.name} ({text}) : choisissez-en un autre dans .env."
                 )
 
 

@@ -52,7 +52,7 @@ def _sent(machine: Machine) -> Iterator[str]:
     said = ssh.run(machine, "sh", stdin="\n".join([*lines, "pwd"]).encode())
     folder = shlex.quote(said.splitlines()[-1])
     try:
-        yield f"bash {folder}/scripts/{SCRIPT} --server"
+        yield f"bash {folder}/scripts/{SCRIPT} --server {machine.engine and '--'}{machine.engine}"
     finally:
         with suppress(ssh.UnreachableError):
             ssh.run(machine, f"rm -r {folder}/scripts && rmdir {folder}")

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 
 from citadelle.clients import engine, ssh
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Bind, Confined
 from citadelle.model.firewall import Entrance
 from citadelle.model.located import Located, Machine
 
@@ -87,18 +87,19 @@ def _try(source: Machine, entrances: Sequence[Entrance]) -> list[Entrance]:
 def _published(machine: Machine, ports: Iterable[int]) -> Iterator[None]:
     """Have a container publish ports of a machine, and do nothing."""
     image = Located(IMAGE, machine)
-    published = [f"--publish={machine.address}:{port}:{port}" for port in ports]
-    options = ("--detach", "--volume=/usr:/usr:ro", *published)
-    idle = Confined(image, network="bridge", user=65534, options=options)
-    engine.docker("import", "-", image, stdin=_links())
+    published = [f"{machine.address}:{port}:{port}" for port in ports]
+    idle = Confined(
+        image, "bridge", 65534, mounts=[Bind("/usr", "/usr", read_only=True)], ports=published
+    )
+    engine.images.create(image, _links())
     try:
-        container = Located(idle.run("sleep", str(LIFE_SECONDS)).strip(), machine)
+        container = idle.spawn("sleep", str(LIFE_SECONDS))
         try:
             yield
         finally:
-            engine.docker("rm", "--force", container)
+            engine.containers.remove(container)
     finally:
-        engine.docker("image", "rm", image)
+        engine.images.remove(image)
 
 
 def _links() -> bytes:

@@ -28,8 +28,6 @@ SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))
 SHIFTS = range(10000, 23000, 100)
 # Of the folder's name, in the cluster's.
 LETTERS = 12
-# A healthy engine lists in a tenth of a second.
-LIST_SECONDS = 20
 
 
 def identity(home: Home) -> dict[str, str]:
@@ -77,12 +75,8 @@ def port_is_free(port: int) -> bool:
 
 def taken_subnets() -> list[IPv4Network]:
     """Return the IPv4 networks of this machine's engine."""
-    return [
-        IPv4Network(config["Subnet"])
-        for found in engine.inspect("network", *engine.docker("network", "ls", "-q").split())
-        for config in found["IPAM"]["Config"] or []
-        if ":" not in config.get("Subnet", ":")
-    ]
+    found = engine.networks.everything()
+    return [IPv4Network(subnet) for one in found for subnet in one.subnets if ":" not in subnet]
 
 
 def refuse_copy(cluster: Cluster) -> None:
@@ -135,9 +129,8 @@ def refuse_namesake(cluster: Cluster) -> None:
 
 
 def _authorities(name: str, machine: Machine) -> set[str]:
-    argv = ("volume", "ls", f"--filter=label=fr.citadelle.cluster={name}")
-    form = '--format={{.Label "fr.citadelle.ca"}}'
     try:
-        return set(engine.docker(*argv, form, seconds=LIST_SECONDS, on=machine).split())
+        found = engine.volumes.find(machine, cluster=name)
     except CitadelleError:  # what needs this engine will say so
         return set()
+    return {ca for one in found if (ca := one.labels.get("ca"))}

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
@@ -14,8 +12,6 @@ from citadelle.clients import engine, ssh, tunnel
 from citadelle.machines import hardening
 from citadelle.model.located import Machine
 
-# The oldest engine that this project has been run on.
-OLDEST_ENGINE = (20, 10)
 # Beyond, logs of two machines no longer tell what came first, and a new certificate may be refused.
 CLOCK_SECONDS = 0.5
 # The cluster at rest takes about 1 GiB (see `invoke bench`); half as much again to work.
@@ -23,12 +19,20 @@ MEMORY_BYTES = 1_500 * 2**20
 # Images, wheels, the three copies of an empty database and their WAL.
 DISK_BYTES = 4 * 2**30
 # With what any distribution has; one fact a line, several for addresses and ports.
-LOOK = r"""
+LOOK = rf"""
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
 export PATH LC_ALL
-disk=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null)
+if [ -e {tunnel.PODMAN_UNIT} ]; then
+  service=podman-citadelle.socket socket={tunnel.PODMAN} default=/var/lib/containers
+  disk=$(podman --url unix://$socket info --format '{{{{.Store.VolumePath}}}}' 2>/dev/null) || disk=
+  echo engine=Podman
+else
+  service=docker socket={tunnel.DOCKER} default=/var/lib/docker
+  disk=$(docker info --format '{{{{.DockerRootDir}}}}' 2>/dev/null)
+fi
 [ -z "$disk" ] || echo answers=1
-disk=${disk:-/var/lib/docker}
+disk=${{disk:-$default}}
+echo "storage=$disk"
 while [ ! -d "$disk" ]; do disk=$(dirname "$disk"); done
 df -Pk "$disk" | sed -n '2s/^.* \([0-9][0-9]*\)  *[0-9]*% .*$/disk=\1/p'
 sed -n 's/^MemAvailable: *\([0-9]*\) kB$/memory=\1/p' /proc/meminfo
@@ -39,8 +43,9 @@ sed 's/^/forwards=/' /proc/sys/net/ipv4/ip_forward
 ip -o -4 address | sed 's|^.* inet \([0-9.]*\).*$|address=\1|'
 listening=' *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F]*:[0-9A-F]* 0A .*'
 cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n "s/^$listening$/port=\1/p"
-command -v dockerd | sed 's/^/engine=/'
-if [ -S /var/run/docker.sock ] && [ ! -w /var/run/docker.sock ]; then echo "closed=$(id -un)"; fi
+command -v dockerd | sed 's/.*/engine=Docker/'
+command -v podman | sed 's/.*/engine=Podman/'
+if [ -S $socket ] && [ ! -w $socket ]; then echo "closed=$(id -un)"; fi
 """
 
 
@@ -51,7 +56,7 @@ class Survey:
     machine: Machine
     facts: dict[str, list[str]]
     ahead: float
-    engine: dict[str, Any]
+    engine: engine.system.Info | None
 
     def number(self, fact: str) -> int:
         """Return a fact that is one number; 0 when the machine did not say."""
@@ -90,21 +95,26 @@ def _ahead(machine: Machine) -> float:
     return max(theirs - time.time(), 0) + min(theirs - before, 0)
 
 
-def _engine(machine: Machine) -> dict[str, Any]:
+def _engine(machine: Machine) -> engine.system.Info | None:
     """Return what the engine says of itself; nothing when it says nothing."""
     try:
-        said = engine.docker("info", "--format={{json .}}", seconds=30, on=machine)
+        return engine.system.info(machine)
     except CitadelleError:
-        return {}
-    found: dict[str, Any] = json.loads(said)
-    return found if found.get("ServerVersion") else {}
+        return None
+
+
+def blocking(survey: Survey) -> Iterator[str]:
+    """Say why no pod may be put on a machine."""
+    if survey.engine:
+        yield from engine.system.refusals(survey.engine, survey.machine)
+    yield from hardening.blocking(survey.facts, remaps=bool(survey.engine and survey.engine.remaps))
 
 
 def problems(survey: Survey) -> Iterator[str]:
     """Say what is wrong with a machine whatever runs there, and what to do about it."""
     yield from _clock(survey.ahead)
     yield from _engine_problems(survey) if survey.engine else [_silent(survey.facts)]
-    yield from hardening.blocking(survey.facts, survey.engine)
+    yield from blocking(survey)
     address = survey.machine.address
     if address and address not in survey.facts.get("address", []):
         yield f"{address} n'est pas une de ses adresses : corrigez « address » dans machines.yml"
@@ -120,10 +130,7 @@ def _clock(ahead: float) -> Iterator[str]:
 
 
 def _engine_problems(survey: Survey) -> Iterator[str]:
-    version = str(survey.engine["ServerVersion"])
-    if tuple(int(part) for part in version.split(".")[:2]) < OLDEST_ENGINE:
-        yield f"Docker {version} : 20.10 au moins, mettez-le à jour"
-    if not (survey.engine.get("MemoryLimit") and survey.engine.get("PidsLimit")):
+    if survey.engine and not survey.engine.limits:
         yield "la mémoire des conteneurs n'est pas bornée : cgroup_enable=memory au noyau"
     yield from hardening.broken(survey.facts)
     yield from hardening.latent(survey.facts)
@@ -131,15 +138,16 @@ def _engine_problems(survey: Survey) -> Iterator[str]:
 
 def _silent(facts: dict[str, list[str]]) -> str:
     """Say why an engine does not answer."""
+    name = facts.get("engine", ["Docker"])[0]
     if account := facts.get("closed"):
         return (
-            f"« {account[0]} » n'a pas accès à Docker : « sudo usermod -aG docker {account[0]} » "
+            f"« {account[0]} » n'a pas accès à {name} : « sudo usermod -aG docker {account[0]} » "
             "(autant que root), puis relancez"
         )
     if "answers" in facts:
-        return "Docker répond là-bas, pas par SSH : « invoke machines.prepare » installe Python 3"
+        return f"{name} répond là-bas, pas par SSH : « invoke machines.prepare » installe Python 3"
     if "engine" in facts:
-        return "Docker ne répond pas : « invoke machines.prepare » le démarre"
+        return f"{name} ne répond pas : « invoke machines.prepare » le démarre"
     return "pas de Docker : « invoke machines.prepare » l'installe"
 
 
@@ -147,7 +155,7 @@ def room(survey: Survey, wanted: Iterable[int]) -> Iterator[str]:
     """Say what is missing for a first start: memory, disk, ports that nobody has."""
     for fact, needed, what in (
         ("memory", MEMORY_BYTES, "mémoire"),
-        ("disk", DISK_BYTES, "disque de /var/lib/docker"),
+        ("disk", DISK_BYTES, f"disque de {survey.facts.get('storage', ['/var/lib/docker'])[0]}"),
     ):
         if (free := survey.number(fact) * 1024) < needed:
             yield f"{what} : {free >> 20} Mio libres, {needed >> 20} nécessaires"

@@ -65,7 +65,7 @@ def _addresses(machine: Machine) -> list[IPv4Interface]:
 def _in_service(cluster: Cluster) -> bool:
     """Tell whether a keepalived of this cluster runs for the address: who answers is ours then."""
     names = owned(cluster, "container", address=cluster.topology.vip)
-    return any(one["State"]["Running"] for one in engine.inspect("container", *names))
+    return any(one.running for one in engine.containers.find(*names))
 
 
 def neighbour(machine: Machine, address: str) -> str | None:

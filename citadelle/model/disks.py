@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from citadelle.model.places import DISKS
+from citadelle.model.roles import UID, Role
 from citadelle.model.topology import Topology
 
 # In the containers: the WAL's disk (docker/postgres/disks.py), and those that are only measured.
@@ -21,6 +22,16 @@ def is_wal(volume: str) -> bool:
     return volume.startswith("wal-")
 
 
+def owner(volume: str) -> tuple[int, int]:
+    """Return the account and group that the images give to a volume's mount point."""
+    part, postgres = volume.partition("-")[0], UID[Role.PG]
+    if part in ("archive", "backup", "copies"):
+        return UID[Role.BACKUP], postgres
+    if volume.startswith("data-watch"):
+        return UID[Role.WATCH], UID[Role.WATCH]
+    return (postgres, postgres) if part in ("log", "wal", "drill") else (0, 0)
+
+
 def paths(topology: Topology) -> dict[str, str]:
     """Return the mount point of each volume that has a disk, by its name without the cluster's."""
     return {
@@ -32,9 +43,9 @@ def paths(topology: Topology) -> dict[str, str]:
 
 
 def wal(topology: Topology, node: str) -> list[str]:
-    """Return how to mount the WAL of a node beside its data; nothing when it is among them."""
+    """Return the volume of a node's WAL, to mount at WAL; nothing when it is among them."""
     name = f"wal-{node}"
-    return [f"{topology.settings.cluster_name}_{name}:{WAL}"] if name in paths(topology) else []
+    return [f"{topology.settings.cluster_name}_{name}"] if name in paths(topology) else []
 
 
 def gauges(topology: Topology, node: str) -> dict[str, str]:

@@ -9,13 +9,14 @@ from dataclasses import dataclass
 class Machine:
     """A server: how ssh(1) reaches it (not at all: it is this one), and the other machines.
 
-    ``line`` is where ``machines.yml`` describes it.
+    ``line`` is where ``machines.yml`` describes it; ``engine``, the one that it asks for, if any.
     """
 
     name: str
     ssh: str = ""
     address: str = ""
     line: int = 0
+    engine: str = ""
 
 
 HERE = Machine("cette machine")

@@ -175,7 +175,7 @@ class _Reader:
         rows = self._mapping(top.get("machines"), top.lines.get("machines", 1), "machines")
         for name, row in rows.items():
             line = rows.lines[name]
-            keys = ("ssh", "address", "datacenter", "rack", "nodes")
+            keys = ("ssh", "address", "datacenter", "rack", "engine", "nodes")
             values = self._mapping(row, line, name, keys)
             machines.append(self._machine(name, line, values))
             nodes += self._nodes(machines[-1], values, tuple(map(str, sites)))
@@ -192,7 +192,10 @@ class _Reader:
             self._wrong(values.lines["ssh"], f"ssh : « {ssh} » n'est pas une destination de ssh")
         if address and not is_address(address):
             self._wrong(values.lines["address"], f"address : « {address} » n'est pas une IPv4")
-        return Machine(name, ssh, address, line)
+        engine = str(values.get("engine") or "").strip().lower()
+        if engine not in ("", "docker", "podman"):
+            self._wrong(values.lines["engine"], f"engine : « {engine} » n'est ni docker ni podman")
+        return Machine(name, ssh, address, line, engine)
 
     def _nodes(self, machine: Machine, own: _Mapping, sites: tuple[str, ...]) -> Iterator[Node]:
         if own.get("nodes") == {}:

@@ -94,27 +94,30 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
     processes, and the postmaster.pid that leads to them, give each session's CPU and disk.
     """
     topology, s = cluster.topology, cluster.settings
-    server = f"container:{topology.container(node)}"
+    server = topology.container(node)
     name = topology.container(f"{node}-top-{secrets.token_hex(4)}")
-    data = f"type=volume,source={cluster.name}_data-{node},target=/var/lib/citadelle,readonly"
+    data = confined.Volume(f"{cluster.name}_data-{node}", "/var/lib/citadelle", read_only=True)
     beside = confined.Confined(
         topology.there(compose.image(cluster, "tools"), node),
-        network=server,
+        network=f"container:{server}",
         user=UID[Role.PG],
-        options=[
-            *(f"--name={name}", f"--pid={server}", f"--mount={data}"),
-            *("--tty", "--log-driver=none", "--memory=256m", "--pids-limit=16"),
-            *("--env=TERM=xterm-256color", f"--env=PGOPTIONS={UNAUDITED}"),
-            *confined.labels(cluster),
-        ],
+        name=name,
+        beside=server,
+        mounts=[data],
+        terminal=True,
+        logged=False,
+        memory_mb=256,
+        processes=16,
+        environment={"TERM": "xterm-256color", "PGOPTIONS": UNAUDITED},
+        labels=confined.labels(cluster),
     )
     place = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
     only = [f"--filter=dbname:{exactly(database)}"] if database else []
     # The size is that of every file of every database, at each refresh; the page has it.
     arguments = (*PROGRAM, *place, "--dbname=postgres", "--no-db-size", *only)
     try:
-        return engine.interactive(beside.argv(*arguments, interactive=True))
+        return engine.interactive(beside.command(*arguments, stdin=True))
     finally:
         # It would outlive a terminal that was closed, with its superuser's session.
         with uninterrupted(), contextlib.suppress(CitadelleError):
-            engine.docker("rm", "--force", name)
+            engine.containers.remove(name)

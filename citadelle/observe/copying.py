@@ -65,6 +65,6 @@ def _nodes(cluster: Cluster) -> set[str]:
 def _rewinds(cluster: Cluster, node: str) -> bool:
     """Tell whether pg_rewind is at work: to Patroni, PostgreSQL is only stopped then."""
     try:
-        return "pg_rewind" in engine.docker("top", cluster.topology.container(node))
+        return "pg_rewind" in engine.containers.processes(cluster.topology.container(node))
     except CitadelleError:
         return False

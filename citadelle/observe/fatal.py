@@ -7,7 +7,6 @@ import re
 import textwrap
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
@@ -77,19 +76,19 @@ def remedy(error: str, node: str, *, has_data: bool) -> str:
 
 
 def causes(
-    topology: Topology, words: Mapping[str, str], inspected: Mapping[str, Mapping[str, Any]]
+    topology: Topology, words: Mapping[str, str], inspected: Mapping[str, engine.Container]
 ) -> Iterator[str]:
     """Yield a line for each container that fails by itself, and says why."""
     for container in topology.containers:
         name, node = container.name, container.node
         if words[name] == "healthy" or name not in inspected:
             continue
-        state = inspected[name]["State"]
-        if state.get("OOMKilled") and not state["Running"]:
+        state = inspected[name]
+        if state.oom_killed and not state.running:
             yield f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
         # Not one that was stopped, killed or frozen.
-        elif state["Status"] in ("running", "restarting") or state["ExitCode"] in (1, 2):
-            since = state["StartedAt"] if state["Status"] == "exited" else RECENT
+        elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
+            since = state.started.isoformat() if state.status == "exited" else RECENT
             if error := _read(topology, name, since):
                 mended = remedy(error, node, has_data=name in (*topology.pg, *topology.etcd))
                 yield f"{name} ne démarre pas ({error}) : {mended}"

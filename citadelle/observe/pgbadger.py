@@ -16,8 +16,8 @@ from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.pages import Head
-from citadelle.clients import engine, streams
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients import streams
+from citadelle.clients.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
@@ -45,7 +45,7 @@ OPTIONS = (
     "--no-prettify",
 )
 # It keeps each distinct query and message in memory.
-MEMORY = "1g"
+MEMORY_MB = 1024
 # Scripts, styles and fonts are in the page. No form: its own would post a plan to a public site.
 POLICY = (
     "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; "
@@ -106,13 +106,15 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
     alone = Confined(
         compose.image(cluster, "tools"),
         user=UID[Role.TOOLS],
-        options=[
-            *("--tmpfs=/tmp", f"--memory={MEMORY}", "--pids-limit=32", "--log-driver=none"),
-            # Whoever serves applications goes first (1024). As process 1 it would hear no Ctrl-C.
-            *("--cpu-shares=128", "--init", *labels(cluster)),
-        ],
+        mounts=[Tmpfs()],
+        memory_mb=MEMORY_MB,
+        processes=32,
+        logged=False,
+        low_priority=True,
+        labels=labels(cluster),
+        init=True,  # as process 1 it would hear no Ctrl-C
     )
-    argv = engine.command(*alone.argv("pgbadger", *OPTIONS, "-", interactive=True))
+    argv = alone.command("pgbadger", *OPTIONS, "-", stdin=True)
     try:
         with streams.command(argv, stdin=lines) as stream:
             page = stream.read().decode(errors="replace")

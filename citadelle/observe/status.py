@@ -15,6 +15,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
 from citadelle.clients import connect, dcs, engine, lag, pgbouncer
+from citadelle.clients.engine import Container
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
@@ -77,7 +78,7 @@ class Status:
     # The machines that have the virtual address.
     vip_holders: list[str] = field(default_factory=list)
     # What the engine says of each container.
-    inspected: dict[str, dict[str, Any]] = field(default_factory=dict, repr=False)
+    inspected: dict[str, Container] = field(default_factory=dict, repr=False)
     # That changes wait, or that the cluster has drifted (French).
     pending: list[str] = field(default_factory=list)
     maintenance: Maintenance | None = None

@@ -21,8 +21,8 @@ from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
-from citadelle.clients import engine, programs, streams
-from citadelle.clients.confined import Confined
+from citadelle.clients import programs, streams
+from citadelle.clients.confined import Confined, Volume
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.quoting import suffixed
@@ -132,13 +132,14 @@ def search(
 
 def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[str]:
     """Return the command line of a container that reads a node's log, and can do nothing else."""
-    volume = f"type=volume,source={cluster.name}_log-{node},target=/var/log/citadelle,readonly"
+    volume = Volume(f"{cluster.name}_log-{node}", "/var/log/citadelle", read_only=True)
     reader = Confined(
         cluster.topology.there(compose.image(cluster, "log"), node),
         user=UID[Role.LOG],
-        options=[f"--mount={volume}", "--log-driver=none"],
+        mounts=[volume],
+        logged=False,
     )
-    return engine.command(*reader.argv(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words))
+    return reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
 
 
 def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:

@@ -101,7 +101,7 @@ def apart(cluster: Cluster) -> Iterator[Copy]:
         raise CitadelleError("Aucune sauvegarde : « invoke backup » en prend une.")
     copy.source.prepare(Steps())
     copy.remove()
-    engine.docker("volume", "create", *labels(cluster), copy.volume)
+    engine.volumes.create(copy.volume, labels(cluster))
     try:
         copy.refuse_full(known[-1]["size"], "Le cluster écrit sur le même disque.")
         yield copy

@@ -22,8 +22,6 @@ from citadelle.recovery import dropped, target
 from citadelle.recovery.copies import FOLDER, Copy, FailedError, Request
 from citadelle.recovery.target import Plan
 
-# Without translation of addresses, nothing that leaves the copy gets an answer.
-CLOSED = "--opt=com.docker.network.bridge.enable_ip_masquerade=false"
 DELIVERED = f"{FOLDER}/delivered"
 # After a refused table: days later, « hier 18 h » means another moment.
 SEEN = f"{FOLDER}/seen"
@@ -98,8 +96,8 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
     agreed(plan)
-    engine.docker("volume", "create", *labels(cluster), copy.volume)
-    engine.docker("network", "create", CLOSED, *labels(cluster), copy.network)
+    engine.volumes.create(copy.volume, labels(cluster))
+    engine.networks.create_closed(copy.network, labels(cluster))
     copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
     copy.start(plan, request.identity)
 
@@ -134,8 +132,9 @@ def _delivered(copy: Copy) -> bool:
 
 def port(cluster: Cluster) -> int:
     """Return the port of this machine on which the copy is found."""
-    said = engine.docker("port", copy_of(cluster).name, str(cluster.settings.pg_port))
-    return int(said.splitlines()[0].rpartition(":")[2])
+    for published in engine.containers.get(copy_of(cluster).name).ports:
+        return int(published.number)
+    raise CitadelleError("La copie restaurée est arrêtée : relancez la même commande.")
 
 
 def drop(cluster: Cluster) -> None:
@@ -164,8 +163,8 @@ def take_back(cluster: Cluster, table: str, database: str = "", password: str = 
     psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
     path = "pooled" if s.pooling == "strict" else "rw"
     psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
-    into = engine.command(*toolbox.command(cluster, *psql, terminal=False))
-    out = engine.command("exec", "-i", copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump)
+    into = toolbox.command(cluster, *psql, terminal=False)
+    out = engine.exec_command(copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump, stdin=True)
     pipe = subprocess.PIPE
     with subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source:
         if source.stdin:

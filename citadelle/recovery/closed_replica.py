@@ -47,7 +47,9 @@ def position(cluster: Cluster, node: str) -> Position:
     def replaying() -> str | None:
         if not _refusal(cluster, node):
             return None
-        if not (found := SEGMENT.search(engine.docker("top", cluster.topology.container(node)))):
+        if not (
+            found := SEGMENT.search(engine.containers.processes(cluster.topology.container(node)))
+        ):
             return f"{node} démarre"
         still = time.monotonic() - first_seen.setdefault(found[1], time.monotonic())
         return None if still > STILL_SECONDS else f"{node} rejoue son WAL ({found[1]})"

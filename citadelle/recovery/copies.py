@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import textwrap
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -20,7 +20,7 @@ from citadelle.backup.source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, jobs, pgbackrest, postgres
-from citadelle.clients.confined import Confined, labels, owned
+from citadelle.clients.confined import Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
@@ -87,22 +87,20 @@ class Copy:
         topology = self.cluster.topology
         return topology.there(images.name(topology, "pg"), self.pod or topology.backup[0])
 
-    def _confined(self, *options: str) -> Confined:
-        account = f"uid={UID[Role.COPY]},gid={UID[Role.COPY]}"
-        of_pod = [f"--volume={self.cluster.name}_conf-{self.pod}:/etc/citadelle:ro"]
+    def _confined(self) -> Confined:
+        of_pod = [Volume(f"{self.cluster.name}_conf-{self.pod}", "/etc/citadelle", read_only=True)]
         return Confined(
             self.image,
             network=self.network,
             user="postgres",
-            options=[
+            mounts=[
                 *(of_pod if self.pod else self.source.read_only),
-                f"--volume={self.volume}:{DATA}",
-                *(f"--tmpfs={place}:mode=0700,{account}" for place in PRIVATE),
-                f"--shm-size={self.cluster.settings.pg_shm_mb}m",
-                "--pids-limit=128",
-                f"--memory={self.cluster.settings.pg_memory_mb}m",
-                *options,
+                Volume(self.volume, DATA),
+                *(Tmpfs(place, UID[Role.COPY]) for place in PRIVATE),
             ],
+            shm_mb=self.cluster.settings.pg_shm_mb,
+            processes=128,
+            memory_mb=self.cluster.settings.pg_memory_mb,
         )
 
     def refuse_full(self, size: int, advice: str) -> None:
@@ -116,12 +114,14 @@ class Copy:
             volumes.run(self.image, self.volume, FRESH)
         marks = {"copy": "", "request": request, "plan": json.dumps(plan)}
         # SIGINT: whoever is connected is cut, the data are left whole.
-        options = ["--stop-signal=SIGINT", *labels(self.cluster, **marks)]
+        server = replace(
+            self._confined(), stop_signal="SIGINT", labels=labels(self.cluster, **marks)
+        )
         if not self.pod and self.network != "none":
-            options.append(f"--publish=127.0.0.1::{self.cluster.settings.pg_port}")
+            server = replace(server, ports=[f"127.0.0.1::{self.cluster.settings.pg_port}"])
         argv = [*pgbackrest.program("restore"), json.dumps(plan)]
         closed = ["--listen-addresses="] if self.pod else []
-        self._confined(*options).detach(self.name, *argv, *closed)
+        server.detach(self.name, *argv, *closed)
 
     def request(self) -> str | None:
         """Return what its container was started for; None without one."""
@@ -130,8 +130,7 @@ class Copy:
         return self._label("request")
 
     def _label(self, name: str) -> str:
-        (found,) = engine.inspect("container", self.name)
-        return str(found["Config"]["Labels"].get(f"fr.citadelle.{name}", ""))
+        return engine.containers.get(self.name).labels.get(name, "")
 
     def plan(self) -> Plan:
         """Return what its container follows."""
@@ -139,7 +138,7 @@ class Copy:
 
     def running(self) -> bool:
         """Tell whether its container runs."""
-        return bool(engine.inspect("container", self.name)[0]["State"]["Running"])
+        return engine.containers.get(self.name).running
 
     def resume(self) -> None:
         """Go on with the restore that an earlier command started, unless it runs or has failed."""
@@ -150,7 +149,7 @@ class Copy:
         console.print(f"Reprise de la restauration déjà commencée, au {moment}.")
         if self.running():
             return
-        with jobs.reports("logs", self.name) as rows:
+        with jobs.logged(self.name) as rows:
             end = jobs.watch(rows, lambda _: None)
         if not end.get("error") or end["outage"]:
             self.start(plan, self._label("request"), fresh=False)
@@ -162,7 +161,7 @@ class Copy:
             FailedError: naming what is lacking, and the last moment that can be had.
             CitadelleError: when it was cut off, and can be resumed.
         """
-        with jobs.reports("logs", "--follow", self.name) as rows:
+        with jobs.logged(self.name, follow=True) as rows:
             for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
                 with steps.step(title) as tell:
                     self._refuse_failed(row := jobs.watch(rows, tell, until))
@@ -199,7 +198,7 @@ class Copy:
 
     def _remove(self, kind: str, name: str) -> None:
         if name in owned(self.cluster, kind, [engine.where(name)]):
-            engine.docker(kind, "rm", *(["--force"] if kind == "container" else []), name)
+            engine.remove(kind, name)
 
     def sql(
         self, sql: str, database: str = "postgres", user: str = "", *, seconds: float = 60
@@ -219,4 +218,4 @@ class Copy:
 
     def stop(self) -> None:
         """Stop PostgreSQL cleanly."""
-        engine.docker("stop", f"--time={STOP_SECONDS}", self.name, seconds=STOP_SECONDS + 60)
+        engine.containers.stop(self.name, grace=STOP_SECONDS)

@@ -94,7 +94,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
         lifecycle.stop_postgres(cluster)
-        compose.run(cluster, "stop", *map(cluster.topology.service, cluster.etcd))
+        compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
             etcd_member.wipe(cluster, node)
             etcd_member.start_as(cluster, node, "new", cluster.etcd)

@@ -16,18 +16,16 @@ from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 from citadelle.recovery import sight
 
-ENGINE_SECONDS = 180
-
 
 def policies(topology: Topology) -> dict[str, str]:
     """Return the restart policy of every container of the lost site that the engine knows."""
     found = {}
     for name in _containers(topology):
         try:
-            seen = engine.inspect("container", topology.container(name))[0]
+            seen = engine.containers.get(topology.container(name))
         except CitadelleError:
             continue
-        found[name] = seen["HostConfig"]["RestartPolicy"]["Name"]
+        found[name] = seen.restart_policy
     return found
 
 
@@ -58,33 +56,32 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     """Stop the containers of one machine for good."""
     if not names:
         return
-    engine.docker("update", "--restart=no", *names, seconds=ENGINE_SECONDS)
+    engine.containers.set_restart_policy("no", *names)
     # Who writes first; thawed, a frozen one would go on for the time of a stop.
     writers = {topology.container(node) for node in topology.pg}
     if gentle := [name for name in _running(names) if name in writers]:
-        engine.docker("stop", f"--time={lifecycle.STOP_SECONDS}", *gentle, seconds=ENGINE_SECONDS)
-    if rest := _running(names, paused=True):
-        engine.docker("kill", *rest, seconds=ENGINE_SECONDS)
+        engine.containers.stop(*gentle, grace=lifecycle.STOP_SECONDS)
+    engine.containers.kill(*_running(names, paused=True))
 
 
 def _running(names: Sequence[str], *, paused: bool = False) -> list[str]:
     """Return those of the containers that run; frozen ones only if asked for."""
-    states = ((name, engine.inspect("container", name)[0]["State"]) for name in names)
-    return [name for name, state in states if state["Running"] and (paused or not state["Paused"])]
+    found = map(engine.containers.get, names)
+    return [one.name for one in found if one.running and (paused or one.status != "paused")]
 
 
 def allow(topology: Topology, kept: dict[str, str], *nodes: str) -> None:
     """Give the containers of some nodes their restart policy back."""
     for name in (name for node in nodes for name in topology.services(node)):
         policy = kept.get(name, "unless-stopped")
-        engine.docker("update", f"--restart={policy}", topology.container(name))
+        engine.containers.set_restart_policy(policy, topology.container(name))
 
 
 def lift(topology: Topology, kept: dict[str, str], *nodes: str) -> None:
     """Give the containers of some nodes their restart policy back, and start them."""
     allow(topology, kept, *nodes)
     for name in (name for node in nodes for name in topology.services(node)):
-        engine.docker("start", topology.container(name), seconds=ENGINE_SECONDS)
+        engine.containers.start(topology.container(name))
 
 
 def _nodes(topology: Topology) -> tuple[str, ...]:

@@ -114,10 +114,8 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
 def _connected(copy: Copy) -> bool:
     """Tell whether it runs in its pod's network, and not in one that was replaced since."""
     holder = containers.inspected(copy.cluster).get(f"{copy.pod}-net")
-    own = engine.inspect("container", copy.name)[0]["State"]
-    if not (holder and holder["State"]["Running"] and own["Running"]):
-        return False
-    return bool(holder["State"]["StartedAt"] < own["StartedAt"])
+    own = engine.containers.get(copy.name)
+    return bool(holder and holder.running and own.running and holder.started < own.started)
 
 
 def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:

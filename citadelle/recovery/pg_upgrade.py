@@ -10,10 +10,11 @@ from citadelle.apply import volumes
 from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.confined import Confined, Mount, Tmpfs, Volume, labels
 from citadelle.databases import collations, state
 from citadelle.model import tuning
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import WAL
 from citadelle.model.located import Located
 from citadelle.model.quoting import literal
 from citadelle.recovery.copies import PRIVATE
@@ -96,11 +97,16 @@ class Files:
         """
         if self._prepared(after):
             return
-        name = self._name
-        options = [f"--name={name}", *labels(self.cluster), f"--volume={self.volume}:{DATA}"]
-        options += [f"--volume={mount}" for mount in self.wal]
-        options += [f"--tmpfs={place}:mode=1777" for place in PRIVATE]
-        container = Confined(self.image, user="postgres", options=[*options, "--shm-size=256m"])
+        mounts: list[Mount] = [Volume(self.volume, DATA), *(Volume(one, WAL) for one in self.wal)]
+        mounts += [Tmpfs(place, options="mode=1777") for place in PRIVATE]
+        container = Confined(
+            self.image,
+            user="postgres",
+            name=self._name,
+            labels=labels(self.cluster),
+            mounts=mounts,
+            shm_mb=256,
+        )
         s = self.cluster.settings
         slots = max(tuning.count(s, "max_replication_slots"), SLOTS)
         counts = (
@@ -125,7 +131,7 @@ class Files:
     def _end(self) -> None:
         """An interrupted one goes on by itself, on the same files: end it."""
         with suppress(CitadelleError):  # there is none; if it is there still, its name is taken
-            engine.docker("rm", "--force", self._name)
+            engine.containers.remove(self._name)
 
     def _prepared(self, version: str) -> bool:
         """End what was cut short; tell whether they are of this version already."""

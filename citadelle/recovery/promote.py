@@ -203,11 +203,14 @@ def _start_survivors(cluster: Cluster, but: str) -> None:
     """Start what is stopped at the surviving site, or has lost its pod's network."""
     topology = cluster.topology
     ours = [c.name for c in topology.containers if topology.is_remote(c.node) and c.name != but]
-    for order, states in (("start", ("created", "exited")), ("restart", (DISCONNECTED,))):
+    for order, states in (
+        (engine.containers.start, ("created", "exited")),
+        (engine.containers.restart, (DISCONNECTED,)),
+    ):
         found = containers.health(cluster)
         for name in (name for name in ours if found[name] in states):
             with suppress(CitadelleError):  # what the promotion needs is waited for afterwards
-                engine.docker(order, topology.container(name))
+                order(topology.container(name))
 
 
 def _catch_up(cluster: Cluster, known: Journal) -> None:

@@ -23,7 +23,7 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.confined import Confined, Tmpfs, Volume, labels
 from citadelle.clients.etcd import Etcd, EtcdError, prefix, range_of
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -107,9 +107,9 @@ def recreate(cluster: Cluster, node: str) -> Past:
     Raises:
         CitadelleError: when it does not come up, or lost its authentication.
     """
-    engine.docker("stop", "--time=30", cluster.topology.container(node), seconds=60)
+    engine.containers.stop(cluster.topology.container(node), grace=30)
     found = _past(cluster.topology, _once(cluster, node, copy=False))
-    engine.docker("start", cluster.topology.container(node))
+    engine.containers.start(cluster.topology.container(node))
     wait_until(
         lambda: None if alone(cluster, node) else "pas de chef, ou d'autres membres",
         f"{node} seul membre du quorum",
@@ -181,32 +181,31 @@ def _once(cluster: Cluster, node: str, *, copy: bool) -> list[dict[str, Any]]:
     """Start the member alone, ask it, end it; return its answers in the order of SCRIPT."""
     s = cluster.settings
     name = cluster.topology.container(f"{node}-{'copie' if copy else 'reprise'}")
-    _remove(name)
+    engine.containers.remove(name)
     login = {"name": "root", "password": s.etcd_root_password.reveal()}
     question = range_of(prefix(cluster.topology))
     parts = (login, question, configuration(cluster, node, copy=copy))
     text = "\n".join(json.dumps(part) for part in parts)
     command = ("sh", "-c", SCRIPT, "sh", str(s.etcd_client_port), str(ONCE_SECONDS))
-    member = _member(cluster, node, f"--name={name}", copy=copy)
+    member = _member(cluster, node, name, copy=copy)
     try:
         said = member.run(*command, stdin=text.encode(), seconds=RUN_SECONDS)
     finally:
-        _remove(name)
+        engine.containers.remove(name)
     return [json.loads(line) for line in said.splitlines() if line.strip()]
 
 
-def _member(cluster: Cluster, node: str, *options: str, copy: bool) -> Confined:
+def _member(cluster: Cluster, node: str, name: str, *, copy: bool) -> Confined:
     """Return a container that has the member's files and its data, or reads them."""
     uid = UID[Role.ETCD]
-    data = "/source:ro" if copy else "/var/lib/citadelle"
+    data = "/source" if copy else "/var/lib/citadelle"
     places = (
-        f"--tmpfs=/tmp:mode=0700,uid={uid},gid={uid},size={COPY_SIZE}",
-        f"--volume={cluster.name}_conf-{node}:/etc/citadelle:ro",
-        f"--volume={cluster.name}_data-{node}:{data}",
+        Tmpfs(owner=uid, options=f"size={COPY_SIZE}"),
+        Volume(f"{cluster.name}_conf-{node}", "/etc/citadelle", read_only=True),
+        Volume(f"{cluster.name}_data-{node}", data, read_only=copy),
     )
-    own = cluster.topology.container(node)
-    image = cluster.topology.there(engine.inspect("container", own)[0]["Image"], node)
-    return Confined(image, user=f"{uid}:{uid}", options=[*options, *places, *labels(cluster)])
+    image = engine.containers.get(cluster.topology.container(node)).image_id
+    return Confined(image, user=f"{uid}:{uid}", name=name, mounts=places, labels=labels(cluster))
 
 
 def _past(topology: Topology, answers: list[dict[str, Any]]) -> Past:
@@ -238,10 +237,3 @@ def _optime(status: str) -> int | None:
         return int(json.loads(status)["optime"])
     except (ValueError, KeyError, TypeError):
         return None
-
-
-def _remove(name: str) -> None:
-    """Remove what an interrupted start left; it may still hold the data."""
-    named = f"--filter=name=^{name}$"
-    if engine.docker("container", "ls", "--all", "--quiet", named, on=engine.where(name)).strip():
-        engine.docker("container", "rm", "--force", name)

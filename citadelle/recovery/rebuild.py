@@ -155,8 +155,7 @@ def _wipe(cluster: Cluster, node: str) -> None:
 
     topology = cluster.topology
     try:
-        stop = ("stop", f"--time={STOP_SECONDS}", topology.container(node))
-        engine.docker(*stop, seconds=2 * STOP_SECONDS)
+        engine.containers.stop(topology.container(node), grace=STOP_SECONDS)
         # Until the primary has gone on without it, its data may be needed for a failover.
         wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
         _source(cluster, node)
@@ -164,7 +163,7 @@ def _wipe(cluster: Cluster, node: str) -> None:
         dcs.delete(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
     finally:
         for name in topology.services(node):
-            engine.docker("start", topology.container(name))
+            engine.containers.start(topology.container(name))
 
 
 def _source(cluster: Cluster, node: str) -> None:

@@ -51,7 +51,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     plan = target.plan(copy.source)
     size = plan["size"]
     copy.remove()
-    engine.docker("volume", "create", *labels(cluster), volume)
+    engine.volumes.create(volume, labels(cluster))
     try:
         volumes.refuse_full(image, volume, size, "La copie d'essai y va : faites de la place.")
         copy.start(plan)

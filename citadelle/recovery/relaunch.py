@@ -60,7 +60,7 @@ def held(cluster: Cluster, change: Change, steps: Steps, *, resumed: bool) -> It
 def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
     """Let nobody write, then stop every PostgreSQL; ``whole``: once the replicas have it all."""
     with steps.step("Clients directs coupés, PostgreSQL arrêtés"):
-        engine.docker("stop", *map(cluster.topology.container, cluster.haproxy))
+        engine.containers.stop(*map(cluster.topology.container, cluster.haproxy))
         if whole and (leader := Patroni(cluster).leader()):
             ask = partial(postgres.run_sql, cluster.topology, leader)
             late = LATE.format(ask(WRITTEN).strip())
@@ -90,7 +90,7 @@ def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) ->
 def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
     """Let direct clients in again, and wait until writes find their way."""
     with steps.step("Répartiteurs : écritures vers ce primaire"):
-        engine.docker("start", *map(cluster.topology.container, cluster.haproxy))
+        engine.containers.start(*map(cluster.topology.container, cluster.haproxy))
         routing = Routing(cluster)
         wait_until(
             lambda: haproxy.writes_elsewhere(routing.routes(), leader),

@@ -205,12 +205,11 @@ def stopped(topology: Topology, nodes: Iterable[str]) -> datetime | None:
     ends = []
     for node in nodes:
         try:
-            state = engine.inspect("container", topology.container(node))
+            state = engine.containers.get(topology.container(node))
         except CitadelleError:
             return None
-        if state[0]["State"]["Status"] in ("running", "paused", "restarting"):
+        if state.running:
             return None
         # To the second, upwards: an upper bound.
-        end = datetime.fromisoformat(state[0]["State"]["FinishedAt"][:19] + "+00:00")
-        ends.append(end + timedelta(seconds=1))
+        ends.append(state.finished.replace(microsecond=0) + timedelta(seconds=1))
     return max(ends, default=None)

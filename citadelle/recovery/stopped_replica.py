@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from citadelle.clients.confined import Confined, Tmpfs, Volume
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.data_loss import Received
 
@@ -23,11 +23,15 @@ LSN = r"([0-9A-F]+)/([0-9A-F]+)"
 
 def read(cluster: Cluster, node: str) -> tuple[int, Received]:
     """Return its timeline and what its files hold; CitadelleError unless they are a replica's."""
-    held = engine.inspect("container", cluster.topology.container(node))[0]
-    image = cluster.topology.there(held["Image"], node)
-    mounts = (m for m in held["Mounts"] if m["Destination"] in (DATA, "/var/lib/wal"))
-    options = [f"--volume={m['Name']}:{m['Destination']}:ro" for m in mounts]
-    reader = Confined(image, user="postgres", options=[*options, "--tmpfs=/tmp", "--env=TZ=UTC"])
+    held = engine.containers.get(cluster.topology.container(node))
+    mounts = [
+        Volume(name, place, read_only=True)
+        for place, name in held.volumes.items()
+        if place in (DATA, "/var/lib/wal")
+    ]
+    reader = Confined(
+        held.image_id, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"}
+    )
     rows = (line.partition(":") for line in reader.run("pg_controldata", PGDATA).splitlines())
     control = {name: value.strip() for name, _, value in rows}
     state = control.get("Database cluster state")

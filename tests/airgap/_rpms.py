@@ -59,7 +59,7 @@ class Workshop:
         self.folder = folder
         argv = ["run", "--detach", "--rm", "--network=none", f"--user={os.getuid()}:{os.getgid()}"]
         argv += [f"--mount=type=bind,source={folder},target={folder}", "--env=HOME=/tmp"]
-        self.container = engine.docker(*argv, "--entrypoint=sleep", image, "infinity").strip()
+        self.container = engine.cli.docker(*argv, "--entrypoint=sleep", image, "infinity").strip()
 
     def run(self, *argv: str | Path) -> str:
         """Run a tool; return its output."""
@@ -72,7 +72,7 @@ class Workshop:
     def install(self, repository: Path, *packages: str) -> list[str]:
         """Install on an empty host that knows this repository alone; return what it then has."""
         argv = ["exec", "--user=0", self.container, "sh", "-ec", HOST, "sh", str(repository)]
-        return sorted(engine.docker(*argv, *packages).split())
+        return sorted(engine.cli.docker(*argv, *packages).split())
 
     def rewrite(self, folder: Path, changes: dict[str, str]) -> None:
         """Change the list of packages and the index that vouches for it, as a hostile mirror."""
@@ -89,7 +89,7 @@ class Workshop:
 
     def close(self) -> None:
         """Remove it."""
-        engine.docker("rm", "--force", self.container)
+        engine.cli.docker("rm", "--force", self.container)
 
 
 class Signer:

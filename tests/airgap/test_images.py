@@ -34,17 +34,17 @@ class Images:
 
     def identifiers(self, folder: Path) -> dict[str, str]:
         """Return the digest of each image's configuration, which no image store changes."""
-        engine.docker("save", f"--output={folder / 'brut'}", *self.names)
+        engine.cli.docker("save", f"--output={folder / 'brut'}", *self.names)
         return archives.rewrite_images(folder / "brut", folder / "net")
 
     def remove(self) -> None:
         """Take them away from the engine, layers included."""
-        engine.docker("image", "rm", "--force", *self.names)
+        engine.cli.docker("image", "rm", "--force", *self.names)
 
     def rewritten(self, folder: Path, order: tuple[str, ...]) -> Path:
         """Save them in some order and rewrite the archive."""
         folder.mkdir()
-        engine.docker("save", f"--output={folder / 'brut'}", *order)
+        engine.cli.docker("save", f"--output={folder / 'brut'}", *order)
         archives.rewrite_images(folder / "brut", folder / "net")
         return folder / "net"
 
@@ -59,12 +59,12 @@ def images(tmp_path: Path) -> Iterator[Images]:
     family = f"citadelle-essai-{secrets.token_hex(4)}"
     base, *others = (f"{family}/{name}:1" for name in ("base", "un", "deux"))
     (tmp_path / "base.tar").write_bytes(_tar("fond"))
-    engine.docker("import", str(tmp_path / "base.tar"), base)
+    engine.cli.docker("import", str(tmp_path / "base.tar"), base)
     for name in others:
-        container = engine.docker("create", base, "/rien").strip()
-        engine.docker("cp", "-", f"{container}:/", stdin=_tar(name.replace("/", "-")))
-        engine.docker("commit", container, name)
-        engine.docker("rm", container)
+        container = engine.cli.docker("create", base, "/rien").strip()
+        engine.cli.docker("cp", "-", f"{container}:/", stdin=_tar(name.replace("/", "-")))
+        engine.cli.docker("commit", container, name)
+        engine.cli.docker("rm", container)
     found = Images(base, (base, *others))
     yield found
     found.remove()
@@ -83,7 +83,7 @@ def test_loaded_images_are_the_same(images: Images, tmp_path: Path) -> None:
     before = images.identifiers(tmp_path)
     archive = images.rewritten(tmp_path / "1", images.names)
     images.remove()
-    engine.docker("load", f"--input={archive}")
+    engine.cli.docker("load", f"--input={archive}")
 
     assert images.identifiers(tmp_path) == before
 
@@ -92,10 +92,10 @@ def test_loaded_image_is_whole(images: Images, tmp_path: Path) -> None:
     """Its own files, and those of the base below it."""
     archive = images.rewritten(tmp_path / "1", images.names)
     images.remove()
-    engine.docker("load", f"--input={archive}")
-    container = engine.docker("create", images.names[1], "/rien").strip()
-    engine.docker("export", f"--output={tmp_path / 'contenu.tar'}", container)
-    engine.docker("rm", container)
+    engine.cli.docker("load", f"--input={archive}")
+    container = engine.cli.docker("create", images.names[1], "/rien").strip()
+    engine.cli.docker("export", f"--output={tmp_path / 'contenu.tar'}", container)
+    engine.cli.docker("rm", container)
 
     with tarfile.open(tmp_path / "contenu.tar") as content:
         names = set(content.getnames())

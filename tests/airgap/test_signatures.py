@@ -84,7 +84,9 @@ def test_silent_verifier_vouches_for_nothing(image: str) -> None:
     silent = r"printf '#!/bin/sh\nexit 137\n' > /tmp/rpmkeys; chmod +x /tmp/rpmkeys"
     ask = "import fetch; print(fetch.unsigned('/app.rpm', 'key'))"
     script = f'{silent}; cd /usr/local/lib/citadelle; PATH=/tmp:$PATH python3 -c "{ask}"'
-    said = engine.docker("run", "--rm", "--network=none", "--entrypoint=sh", image, "-c", script)
+    said = engine.cli.docker(
+        "run", "--rm", "--network=none", "--entrypoint=sh", image, "-c", script
+    )
 
     assert said.strip() == "rpmkeys a rendu le code 137"
 

@@ -31,13 +31,13 @@ def ensure(settings: Settings) -> str:
             _download(Path(context) / "wheels")
             base = f"--build-arg=BASE={debian.base_image(settings)}"
             argv = ["build", "--force-rm", f"--tag={image}", base, context]
-            engine.docker(*argv, seconds=image_build.BUILD_SECONDS)
+            engine.cli.docker(*argv, seconds=image_build.BUILD_SECONDS)
     return image
 
 
 def _download(target: Path) -> None:
     """Get the wheels with this machine's pip, which knows its index and its certificates."""
-    machine = engine.docker("info", "--format={{.Architecture}}").strip()
+    machine = engine.cli.docker("info", "--format={{.Architecture}}").strip()
     argv = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--require-hashes"]
     argv += ["--only-binary=:all:", f"--python-version={PYTHON}", f"--dest={target}"]
     argv += [f"--platform={name}_{machine}" for name in PLATFORMS]

@@ -12,7 +12,7 @@ import httpx
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from tests.confined import Confined
 
 # An application makes its tables, or answers, beside a cluster and three others on two cores.
 SECONDS = 600
@@ -28,16 +28,16 @@ class Server:
     def write(self, path: str, text: str) -> None:
         """Write a file, by standard input: it may hold a password."""
         script = 'mkdir -p "${0%/*}" && cat > "$0"'
-        engine.docker("exec", "-i", self.name, "sh", "-c", script, path, stdin=text.encode())
+        engine.cli.docker("exec", "-i", self.name, "sh", "-c", script, path, stdin=text.encode())
 
     def run(self, *argv: str) -> str:
         """Run a program to its end, and return what it printed."""
-        return engine.docker("exec", self.name, *argv, seconds=SECONDS)
+        return engine.cli.docker("exec", self.name, *argv, seconds=SECONDS)
 
     def serve(self, log: str, *argv: str) -> None:
         """Start a program that stays; the last line of its log tells if it has ended."""
         script = '"$@" > "$0" 2>&1; echo "ended: $?" >> "$0"'
-        engine.docker("exec", "--detach", self.name, "sh", "-c", script, log, *argv)
+        engine.cli.docker("exec", "--detach", self.name, "sh", "-c", script, log, *argv)
 
     def wait(self, log: str, web: httpx.Client, path: str) -> None:
         """Wait until that program answers a request."""
@@ -69,11 +69,11 @@ def free_port() -> int:
 def running(name: str, image: str, ca: Path) -> Iterator[Server]:
     """Have one for the time of a block, in place of what an interrupted run left."""
     options = ("--init", "--tmpfs=/tmp", "--env=HOME=/tmp")
-    engine.docker("rm", "--force", name)
+    engine.cli.docker("rm", "--force", name)
     try:
         Confined(image, "host", "nobody", options=options).detach(name, "sleep", "infinity")
         server = Server(name)
         server.write(CA, ca.read_text())
         yield server
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)

@@ -79,7 +79,7 @@ class Minio:
 @contextmanager
 def running(folder):
     """Start it, with its data and its certificate in a folder."""
-    (bridge,) = engine.inspect("network", "bridge")
+    (bridge,) = engine.api.inspect("network", "bridge")
     address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     with socket.create_server((address, 0)) as free:
         port = free.getsockname()[1]

@@ -60,7 +60,7 @@ def copied(cluster, kind):
     """Have the copy made now, and return what is said of it."""
     before = pgbackrest.state(cluster.topology)["copies"][kind]["date"]
     name = f"{cluster.topology.backup[0]}-{'s3' if kind == 's3' else 'mirror'}"
-    engine.docker("restart", cluster.topology.container(name))
+    engine.cli.docker("restart", cluster.topology.container(name))
 
     def missing():
         found = pgbackrest.state(cluster.topology)["copies"][kind]
@@ -75,8 +75,8 @@ def burn(cluster):
     removal.down(cluster)
     machines = cluster.topology.machines
     for name in keeper.found(cluster.name, pki.fingerprint(cluster.home), machines):
-        engine.docker("rm", name)
-    engine.docker("volume", "rm", *owned(cluster, "volume"))
+        engine.cli.docker("rm", name)
+    engine.cli.docker("volume", "rm", *owned(cluster, "volume"))
     cluster.home.compose_env.unlink()
 
 

@@ -52,7 +52,7 @@ def test_segment_is_named_with_the_last_moment(arena, batches, how):
     """No row comes back and no copy stays; the moment that it names gives the first two batches."""
     # Paused: it would close the gap by a backup, from which the other tests would then start.
     keeper = pgbackrest.jobs(arena.topology)
-    engine.docker("kill", "--signal=STOP", keeper)
+    engine.cli.docker("kill", "--signal=STOP", keeper)
     try:
         with damaged(arena, batches.file, how):
             said = refused(arena, *TABLE, batches.moment)
@@ -60,7 +60,7 @@ def test_segment_is_named_with_the_last_moment(arena, batches, how):
             assert not aside.exists(arena)
             succeed(arena, *TABLE, re.search(r'--to "(.+?)"', said)[1])
     finally:
-        engine.docker("restart", "--time=0", keeper)
+        engine.cli.docker("restart", "--time=0", keeper)
 
     assert rows_back(arena) == 200
 
@@ -83,8 +83,8 @@ def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches
             wait_until(elsewhere, "Rejeu devant le segment illisible", 120)
             first.kill()
         assert copy.running()
-        engine.docker("kill", copy.name)
-        engine.docker("wait", copy.name)
+        engine.cli.docker("kill", copy.name)
+        engine.cli.docker("wait", copy.name)
         copy.resume()
         wait_until(elsewhere, "Rejeu repris", 120)
     assert '"files"' not in engine.logs(copy.name)
@@ -107,7 +107,7 @@ def test_nothing_is_recreated_before_the_answer(arena, batches):
     """Although a change of .env waits."""
 
     def containers():
-        return {one["Id"] for one in engine.inspect("container", *removal.services(arena))}
+        return {one["Id"] for one in engine.api.inspect("container", *removal.services(arena))}
 
     before = containers()
     change_env(arena.home, HAPROXY_IDLE_MINUTES="77")

@@ -66,7 +66,7 @@ def test_everything_burnt_and_no_image_is_built(arena, disk, monkeypatch):
     """As years later, without Internet."""
     burn(arena)
     names = (images.name(arena.topology, stage) for stage in images.STAGES)
-    engine.docker("image", "rm", "--no-prune", *names)
+    engine.cli.docker("image", "rm", "--no-prune", *names)
     monkeypatch.setattr(image_build, "_make", Mock(side_effect=AssertionError("built")))
 
     in_place.run(arena, Request(export=disk), lambda _: None, Steps())

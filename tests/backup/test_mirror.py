@@ -16,13 +16,13 @@ from citadelle.backup import backups, fetch
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
-from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery import in_place
 from citadelle.recovery.copies import Request
 from tests.backup._repository import PLACE, burn, copied, shell
+from tests.confined import Confined, labels
 from tests.operator import change_env, invoke
 
 PORT = 2022
@@ -64,7 +64,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def doubled(arena: Cluster, house: Path) -> Iterator[Cluster]:
     """The cluster with a second repository, on an SFTP server of the house; then without."""
     # This machine's, on a network that stays when the cluster's are gone.
-    (bridge,) = engine.inspect("network", "bridge")
+    (bridge,) = engine.api.inspect("network", "bridge")
     address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     way = arena.home.mirror
     way.mkdir()
@@ -87,7 +87,7 @@ def doubled(arena: Cluster, house: Path) -> Iterator[Cluster]:
     yield Cluster.load(arena.home)
     change_env(arena.home, BACKUP_COPY_ADDRESS="")
     _up(arena)
-    engine.docker("rm", "--force", name)
+    engine.cli.docker("rm", "--force", name)
     for path in way.iterdir():
         path.unlink()
     way.rmdir()
@@ -110,9 +110,9 @@ def test_interrupted_upload_is_not_under_its_name(doubled, house):
     mirror = doubled.topology.container(f"{doubled.topology.backup[0]}-mirror")
     copied(doubled, "sftp")
     shell(doubled, f"truncate --size={size} {PLACE}/{name}")
-    engine.docker("restart", mirror)
+    engine.cli.docker("restart", mirror)
     wait_until(lambda: None if [*house.glob(f"*/{name}")] else "rien", "Envoi", 60, poll=0.01)
-    engine.docker("stop", mirror)
+    engine.cli.docker("stop", mirror)
 
     assert [path.stat().st_size for path in house.glob(f"*[0-9]/{name}")] in ([], [size])
     copied(doubled, "sftp")

@@ -53,11 +53,11 @@ def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -
             BEGUN_SECONDS,
             poll=0.05,
         )
-        engine.docker(fault, leader)
+        engine.cli.docker(fault, leader)
         try:
             taken.result(CLOSED_SECONDS)
         finally:
-            engine.docker(repair, leader)
+            engine.cli.docker(repair, leader)
             lifecycle.wait_healthy(arena)
 
     assert len(pgbackrest.state(arena.topology)["backups"]) > before
@@ -115,11 +115,11 @@ def test_full_repository_loses_nothing(arena: Cluster) -> None:
 def stopped(arena: Cluster) -> Iterator[None]:
     """Have nothing receive the WAL."""
     receiver = arena.topology.container(arena.topology.backup[0])
-    engine.docker("stop", "--time=1", receiver)
+    engine.cli.docker("stop", "--time=1", receiver)
     try:
         yield
     finally:
-        engine.docker("start", receiver)
+        engine.cli.docker("start", receiver)
 
 
 def test_check_names_a_stopped_repository(arena: Cluster) -> None:

@@ -4,10 +4,10 @@ from citadelle.backup import backups
 from citadelle.backup.source import PLACE, Source
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
-from citadelle.clients.confined import labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
 from tests.backup._repository import sql, take
+from tests.confined import labels
 
 # Of a throwaway container, all that the project has added goes; pgAudit too.
 OPEN = """
@@ -32,7 +32,7 @@ def test_backup_opens_without_anything_of_ours(arena):
     script = (ROOT / "docs/exemples/sans-citadelle.sh").read_text()
     search = f"--env=PGOPTIONS=-c search_path={sql(arena, 'SELECT current_schema')}"
 
-    said = engine.docker(
+    said = engine.cli.docker(
         *("run", "--rm", "-i", "--network=none", "--user=0", search, *volumes, *labels(arena)),
         *("--entrypoint=sh", images.name(arena.topology, "pg"), "-ec", OPEN, script, PLACE),
         *(label, str(timeline), s.postgres_user, s.app_database),

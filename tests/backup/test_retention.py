@@ -2,10 +2,10 @@
 
 import json
 
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.roles import UID, Role
 from tests.backup._repository import PLACE, take
+from tests.confined import Confined
 
 FILL = f"""
 cp -r /source/. {PLACE}; cat /dev/zero > {PLACE}/filler

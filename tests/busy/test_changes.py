@@ -150,7 +150,7 @@ def test_renewed_certificates_outlive_the_old_ones(cluster):
     wait_until(lambda: None if datetime.now(UTC) > end else "valides", "Expiration", limit)
 
     # New connections everywhere: etcd's peers, the watcher, replication, rewind, archives.
-    engine.docker("restart", cluster.topology.container("etcd1"))
+    engine.cli.docker("restart", cluster.topology.container("etcd1"))
     outcome = run.once(*named("pod-tue"), Field(cluster), run.instruments(cluster))
     assert outcome.failures() == []
     succeed(cluster, "backup", "switchover")

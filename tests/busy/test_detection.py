@@ -35,14 +35,14 @@ def test_replica_that_replays_nothing(mixed, monkeypatch):
     """Frozen: the primary still lists it as streaming."""
     cluster = mixed.cluster
     node = next(node for node in cluster.pg if cluster.topology.is_remote(node))
-    engine.docker("pause", cluster.topology.container(node))
+    engine.cli.docker("pause", cluster.topology.container(node))
     try:
         backups.flush(cluster)
         with monkeypatch.context() as impatient:
             impatient.setattr(verdict, "STALLED_SECONDS", 2)
             (problem,) = verdict.replication(cluster)
     finally:
-        engine.docker("unpause", cluster.topology.container(node))
+        engine.cli.docker("unpause", cluster.topology.container(node))
 
     assert f"dernier état : {node} " in problem
     assert verdict.replication(cluster) == []

@@ -14,10 +14,10 @@ from pathlib import Path
 import psycopg
 
 from citadelle.clients import connect
-from citadelle.clients.confined import Confined
 from citadelle.model.cluster import Cluster
 from tests.clients import _readme
 from tests.clients._readme import Place
+from tests.confined import Confined
 
 PROGRAMS = Path(__file__).with_name("drivers")
 # All of a driver's work, its time-outs included; three entrances at once on two cores.

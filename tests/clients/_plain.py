@@ -8,13 +8,13 @@ from contextlib import contextmanager
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
 from citadelle.databases import accounts
 from citadelle.deploy import images
 from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import Certificate
 from citadelle.model.roles import UID, Role
+from tests.confined import Confined, labels
 from tests.probes import minted
 
 # Even a killed run leaves nothing for long.
@@ -40,7 +40,7 @@ class Plain:
 
     def __init__(self, cluster: Cluster, container: str) -> None:
         self._container = container
-        [found] = engine.inspect("container", container)
+        [found] = engine.api.inspect("container", container)
         networks = found["NetworkSettings"]["Networks"]
         self.address = str(networks[f"{cluster.name}_front"]["IPAddress"])
 
@@ -59,8 +59,8 @@ class Plain:
 def running(cluster: Cluster) -> Iterator[Plain]:
     """Start one with the application's role, password and database, and remove it afterwards."""
     name = cluster.topology.container("plain")
-    if engine.docker("container", "ls", "--all", "--quiet", f"--filter=name=^{name}$").strip():
-        engine.docker("rm", "--force", name)
+    if engine.cli.docker("container", "ls", "--all", "--quiet", f"--filter=name=^{name}$").strip():
+        engine.cli.docker("rm", "--force", name)
     uid = UID[Role.TOOLS]
     options = ["--detach", f"--name={name}", "--pids-limit=500", *labels(cluster)]
     options += [f"--tmpfs=/tmp:mode=0700,uid={uid}", "--env=HOME=/tmp"]
@@ -69,7 +69,7 @@ def running(cluster: Cluster) -> Iterator[Plain]:
     try:
         yield _started(cluster, Plain(cluster, name))
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)
 
 
 def _started(cluster: Cluster, plain: Plain) -> Plain:

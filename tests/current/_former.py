@@ -10,10 +10,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
+from tests.confined import Confined, labels
 from tests.probes.network import bridge
 
 DATABASE, SECRET = "admissions", "mot-de-passe-de-l-ancien-serveur"
@@ -73,14 +73,14 @@ class Former:
         """Return what pg_dump or pg_dumpall writes."""
         place = ("--host=/tmp", f"--port={PORT}", "--username=postgres")
         return subprocess.check_output(
-            engine.command("exec", self._container, program, *place, *options)
+            engine.cli.command("exec", self._container, program, *place, *options)
         )
 
     def admit(self) -> None:
         """Have an application write from now on."""
         line = " ".join(self._psql(DATABASE))
         script = f"PGAPPNAME=guichet exec {line} > /tmp/admitted <<'END'\n{CLERK}END\n"
-        engine.docker("exec", "--detach", self._container, "bash", "-c", script)
+        engine.cli.docker("exec", "--detach", self._container, "bash", "-c", script)
         wait_until(lambda: None if self._clients() else "pas là", "Le guichet", START_SECONDS)
 
     def close(self) -> None:
@@ -110,4 +110,4 @@ def running(cluster: Cluster) -> Iterator[Former]:
         former.sql(f"CREATE DATABASE {DATABASE};", "postgres")
         yield former
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)

@@ -68,7 +68,7 @@ def _lose_primary(cluster: Cluster) -> None:
     """Kill it in the middle of a write, and have another one."""
     patroni = Patroni(cluster)
     lost = patroni.require_leader()
-    engine.docker("kill", cluster.topology.container(lost))
+    engine.cli.docker("kill", cluster.topology.container(lost))
 
     def missing() -> str | None:
         return None if patroni.leader() not in (None, lost) else "pas encore"
@@ -77,7 +77,7 @@ def _lose_primary(cluster: Cluster) -> None:
         wait_until(missing, "Un autre primaire", SUCCESSION_SECONDS)
     finally:
         # Only now: back before it is missed, it would still hold its lock.
-        engine.docker("start", cluster.topology.container(lost))
+        engine.cli.docker("start", cluster.topology.container(lost))
 
 
 def test_way_leads_to_that_server_only(arena: Cluster, former: Former) -> None:

@@ -11,9 +11,9 @@ import time
 from psycopg.conninfo import make_conninfo
 
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from tests import operator
+from tests.confined import Confined
 
 # Rows of 200 bytes.
 ROWS = """DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT n, repeat(md5(n::text), 6) AS note
@@ -42,7 +42,7 @@ def test_bench(site, tmp_path):
 
     def plain(*argv):
         line = client.argv(*argv, f"--dbname={make_conninfo(**place)}")
-        return measured(engine.command(*line), variables)[0]
+        return measured(engine.cli.command(*line), variables)[0]
 
     def compare(reference, *task):
         seconds, memory = measured(operator.argv(*task), variables)

@@ -93,7 +93,7 @@ def consume(site, other):
     way = make_conninfo(**place | {"sslrootcert": "/tmp/ca.crt"})
     engine.execute(box, "sh", "-c", "cat > /tmp/ca.crt", stdin=authority)
     engine.execute(box, "sh", "-c", "cat > /tmp/way", stdin=way.encode())
-    engine.docker("exec", "--detach", box, "sh", "-c", RECEIVE)
+    engine.cli.docker("exec", "--detach", box, "sh", "-c", RECEIVE)
     other.sql(
         f"{TABLE} CREATE SUBSCRIPTION abonne CONNECTION {literal(way)} PUBLICATION abonne "
         "WITH (create_slot = false);"
@@ -133,10 +133,10 @@ def test_consumers_miss_no_row(site, other):
             "INSERT INTO public.ledger SELECT -n FROM generate_series(1, 20000) AS n;",
             "registre",
         )
-        engine.docker("kill", box)
+        engine.cli.docker("kill", box)
         until(lambda: Patroni(site.cluster).leader() not in (None, lost), "Autre primaire")
         followed(written)
-        engine.docker("start", box)
+        engine.cli.docker("start", box)
     lifecycle.wait_healthy(site.cluster, SECONDS)
 
     there = {n for (n,) in site.run("registre", "registre", "TABLE ledger")}

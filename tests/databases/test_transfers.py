@@ -85,7 +85,7 @@ def dumps(arena, tmp_path_factory):
     for kind, options in FORMATS.items():
         (folder / kind).write_bytes(b"".join(source.dump(*options)))
     script = 'd=/dev/shm/dump$$; pg_dump "$@" -Fd -f $d && tar -cC $d .; rm -r $d'
-    line = engine.command(*source.argv("sh"))
+    line = engine.cli.command(*source.argv("sh"))
     at = line.index("sh") + 1
     packed = subprocess.check_output([*line[:at], "-c", script, "sh", *line[at:]])
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:

@@ -62,7 +62,7 @@ def test_processor_time_is_where_the_path_goes(usual: Run, path: str) -> None:
 def test_nothing_is_left(usual: Run, cluster: Cluster) -> None:
     """No container, no table."""
     assert usual.measures
-    names = engine.docker("ps", "--all", "--format", "{{.Names}}").split()
+    names = engine.cli.docker("ps", "--all", "--format", "{{.Names}}").split()
     assert [name for name in names if name.startswith(cluster.topology.container("bench"))] == []
     with connect.connection(cluster, "rw") as session:
         found = session.execute("SELECT count(*) FROM pg_tables WHERE tablename ~ '^pgbench'")

@@ -31,7 +31,7 @@ LAGS_SECONDS = 15.0
 def started(topology: Topology) -> dict[str, str]:
     """Return when each container started."""
     names = [topology.container(name) for name in NAMES]
-    return {c["Name"]: c["State"]["StartedAt"] for c in engine.inspect("container", *names)}
+    return {c["Name"]: c["State"]["StartedAt"] for c in engine.api.inspect("container", *names)}
 
 
 def test_status_json_is_healthy(cluster: Cluster) -> None:
@@ -161,6 +161,6 @@ def test_everything_carries_the_labels(cluster: Cluster, kind: str) -> None:
 def test_no_secret_in_containers_definitions(cluster: Cluster) -> None:
     """`docker inspect` of every container shows none of the secrets of .env."""
     names = engine.names("container", cluster=cluster.name)
-    shown = json.dumps(engine.inspect("container", *names))
+    shown = json.dumps(engine.api.inspect("container", *names))
     secrets = cluster.settings.secrets()
     assert not [name for name, secret in secrets.items() if secret.reveal() in shown]

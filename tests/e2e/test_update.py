@@ -35,9 +35,9 @@ def judge(cluster: Cluster) -> Iterator[str]:
     name = f"{cluster.name}-essai/depot:1"
     order = json.dumps(["sh", "-euc", DEPOT.replace("{later}", LATER)])
     text = f"FROM {images.name(cluster.topology, 'etcd')}\nUSER 0\nRUN {order}\n"
-    engine.docker("build", f"--tag={name}", "-", stdin=text.encode())
+    engine.cli.docker("build", f"--tag={name}", "-", stdin=text.encode())
     yield name
-    engine.docker("image", "rm", name)
+    engine.cli.docker("image", "rm", name)
 
 
 def test_correction_is_seen(judge: str) -> None:
@@ -58,12 +58,12 @@ def test_missing_archive_is_no_good_news(judge: str) -> None:
     """Apt itself would end well without it, and find nothing newer."""
     name = judge.replace(":1", ":2")
     text = f"FROM {judge}\nUSER 0\nRUN rm -r /depot\n"
-    engine.docker("build", f"--tag={name}", "-", stdin=text.encode())
+    engine.cli.docker("build", f"--tag={name}", "-", stdin=text.encode())
     try:
         with pytest.raises(CitadelleError, match="n'ont pas répondu"):
             packages.newer(name, [OPENSSL])
     finally:
-        engine.docker("image", "rm", name)
+        engine.cli.docker("image", "rm", name)
 
 
 @pytest.mark.parametrize(("node", "package"), [("pg1", "postgresql-17"), ("etcd1", "etcd-server")])
@@ -72,7 +72,9 @@ def test_packages_are_on_record(
 ) -> None:
     """What runs can be told by the name of its image, later too."""
     host: Host = container(node)
-    tag = str(engine.inspect("container", cluster.topology.container(node))[0]["Config"]["Image"])
+    tag = str(
+        engine.api.inspect("container", cluster.topology.container(node))[0]["Config"]["Image"]
+    )
     rows = (cluster.home.packages / f"{tag.rpartition(':')[2]}.tsv").read_text().splitlines()
     stage = node.rstrip("0123456789")
 

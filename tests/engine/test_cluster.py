@@ -25,7 +25,7 @@ cluster = Cluster.load(home())
 with connect.connection(cluster, "pooled") as session:
     session.execute("CREATE TABLE kept AS SELECT 42 AS answer")
 before = Patroni(cluster).require_leader()
-engine.docker("kill", *map(cluster.topology.container, (before, f"{before}-gw")))
+engine.cli.docker("kill", *map(cluster.topology.container, (before, f"{before}-gw")))
 
 def refused():
     try:

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from tests.confined import Confined
 
 NODE = """
 frontend {name}
@@ -51,7 +51,7 @@ def served(cluster):
     checks = "\n".join(re.findall(r"^ +(?:option httpchk|http-check) .*", backend, re.M))
     nodes = NODE.format(name="new", port=8001, timeline=10)
     nodes += NODE.format(name="old", port=8002, timeline=9)
-    image = cluster.topology.there(engine.inspect("container", balancer)[0]["Image"], node)
+    image = cluster.topology.there(engine.api.inspect("container", balancer)[0]["Image"], node)
     apart = Confined(image, options=["--tmpfs=/tmp:mode=1777"])
     file = FILE.format(nodes=nodes, checks=checks)
     return apart.run("sh", "-euc", SCRIPT, stdin=file.encode()).split("\n")[:2]

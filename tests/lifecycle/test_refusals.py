@@ -54,9 +54,9 @@ def foreign_volume(cluster: Cluster) -> Iterator[str]:
     name = f"{cluster.name}_data-pg1"
     labels = {"cluster": cluster.name, "ca": "0123456789abcdef"}
     options = [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
-    engine.docker("volume", "create", *options, name)
+    engine.cli.docker("volume", "create", *options, name)
     yield name
-    engine.docker("volume", "rm", name)
+    engine.cli.docker("volume", "rm", name)
 
 
 def test_volume_of_another_authority(cluster: Cluster, foreign_volume: str) -> None:
@@ -71,7 +71,7 @@ def test_destroy_leaves_what_is_not_ours(cluster: Cluster, foreign_volume: str) 
     """`destroy` removes nothing that another authority made, whatever its name."""
     done = invoke(cluster.home, "destroy", "--yes")
     assert done.returncode == 0, done.stderr
-    assert engine.inspect("volume", foreign_volume)
+    assert engine.api.inspect("volume", foreign_volume)
 
 
 def test_engine_that_does_not_answer(cluster: Cluster) -> None:

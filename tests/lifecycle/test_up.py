@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import connect, engine, pgbouncer, volumes
-from citadelle.clients.confined import WRITE_ANY, labels
+from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
 from citadelle.machines import preflight
@@ -27,6 +27,7 @@ from citadelle.observe import status
 from citadelle.prove import sandbox
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.run import running
+from tests.confined import labels
 from tests.objects import named
 from tests.operator import argv, environment, invoke
 
@@ -72,7 +73,7 @@ def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
     """The next one does not take the missing members of etcd for newcomers."""
     lifecycle.have_images(cluster, Steps())
     compose.write(cluster)
-    engine.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
+    engine.cli.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
     assert preflight.with_data(cluster) == {"etcd1"}
     assert interrupt(cluster.home, "Livraison") == 128 + signal.SIGINT
 
@@ -200,11 +201,11 @@ def test_start_after_the_engine_failed_to(cluster: Cluster) -> None:
     pooler, network, other = (
         cluster.topology.container(n) for n in ("pgbouncer2", "pgbouncer2-net", "haproxy2")
     )
-    engine.docker("kill", pooler, network)
+    engine.cli.docker("kill", pooler, network)
     with pytest.raises(CitadelleError, match="non running container"):
-        engine.docker("start", pooler)
-    engine.docker("start", network)
-    engine.docker("stop", other)
+        engine.cli.docker("start", pooler)
+    engine.cli.docker("start", network)
+    engine.cli.docker("stop", other)
     before = status.observe(cluster)
     done = invoke(cluster.home, "start")
     after = status.observe(cluster)
@@ -221,7 +222,7 @@ def test_pods_whose_network_restarted(cluster: Cluster) -> None:
     """Their containers run on without an interface, and pass their own health checks."""
     replica = next(node for node in cluster.pg if node != Patroni(cluster).leader())
     nodes = (replica, "etcd3", "pgbouncer2")
-    engine.docker("restart", *(cluster.topology.container(f"{node}-net") for node in nodes))
+    engine.cli.docker("restart", *(cluster.topology.container(f"{node}-net") for node in nodes))
     problems = status.health(cluster).problems()
     up(cluster.home)
 

@@ -29,16 +29,17 @@ CGROUPS = Path("/sys/fs/cgroup")
 PACKAGES = (
     *("systemd", "systemd-sysv", "systemd-container", "libpam-systemd", "dbus", "openssh-server"),
     *("sudo", "firewalld", "nftables", "iptables", "iproute2", "iputils-ping", "procps"),
-    *("ca-certificates", "docker.io", "docker-cli"),
+    *("ca-certificates", "docker.io", "docker-cli", "docker-compose", "python3-venv", "git"),
+    *("podman", "netavark", "aardvark-dns", "crun", "catatonit"),
 )
 # Docker is installed and disabled: the servers reach no mirror.
 SETUP = f"""
 set -eu
 useradd --create-home --shell /bin/bash --groups sudo {ACCOUNT}
 printf '%s:%s\\n' {ACCOUNT} "$1" | chpasswd
-systemctl disable docker docker.socket containerd
+systemctl disable docker docker.socket containerd podman podman.socket podman-restart
 systemctl mask systemd-binfmt proc-sys-fs-binfmt_misc.automount console-getty \\
-  apt-daily.timer apt-daily-upgrade.timer fstrim.timer
+  apt-daily.timer apt-daily-upgrade.timer fstrim.timer podman-auto-update.timer
 rm /etc/ssh/ssh_host_*
 : > /etc/resolv.conf
 """

@@ -66,9 +66,9 @@ def foreign(cluster: Cluster) -> Iterator[Located]:
     volume = Located(f"{cluster.name}_data-pg2", cluster.topology.machine("pg2"))
     labels = {"cluster": cluster.name, "ca": "autre"}
     marks = [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
-    engine.docker("volume", "create", *marks, volume)
+    engine.cli.docker("volume", "create", *marks, volume)
     yield volume
-    engine.docker("volume", "rm", volume)
+    engine.cli.docker("volume", "rm", volume)
 
 
 @pytest.fixture

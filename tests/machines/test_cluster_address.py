@@ -70,9 +70,9 @@ def _give(lab: Laboratory, cluster: Cluster, machine: str) -> None:
     topology = cluster.topology
     (other,) = [node for node in topology.vip_nodes if topology.machine(node).name != machine]
     keepalived = topology.container(vip.container(other))
-    engine.docker("stop", keepalived)
+    engine.cli.docker("stop", keepalived)
     _wait_holder(lab, machine)
-    engine.docker("start", keepalived)
+    engine.cli.docker("start", keepalived)
 
     def missing() -> str | None:
         said = engine.logs(keepalived).rpartition("Starting Keepalived")[2]
@@ -177,7 +177,7 @@ def test_audit(served: Cluster) -> None:
     keepalived, table = served.topology.container("haproxy1-vip"), vip.table(served.topology)
     # Root there may change the table, and not read another account's file.
     read = ("cat", "/etc/citadelle/nftables.conf")
-    rules = engine.docker("exec", f"--user={UID[Role.VIP]}", keepalived, *read)
+    rules = engine.cli.docker("exec", f"--user={UID[Role.VIP]}", keepalived, *read)
     engine.execute(keepalived, "nft", f"insert rule ip {table} entree tcp dport 22 accept")
     found = CONTROLS[0].check(fresh(served))
     engine.execute(keepalived, "nft", "--file", "-", stdin=rules.encode())
@@ -189,11 +189,11 @@ def test_audit(served: Cluster) -> None:
 def test_follows_health(lab: Laboratory, served: Cluster, frozen: str) -> None:
     """A process that no longer answers, on a machine that lives."""
     _give(lab, served, "srv1")
-    engine.docker("pause", served.topology.container(frozen))
+    engine.cli.docker("pause", served.topology.container(frozen))
     try:
         _wait_holder(lab, "srv3")
     finally:
-        engine.docker("unpause", served.topology.container(frozen))
+        engine.cli.docker("unpause", served.topology.container(frozen))
     wait_until(lambda: problems(served), f"{frozen} de retour", BACK_SECONDS)
 
 
@@ -201,11 +201,11 @@ def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -
     """Two machines would answer for it."""
     _give(lab, served, "srv1")
     keepalived = served.topology.container("haproxy1-vip")
-    engine.docker("kill", keepalived)
+    engine.cli.docker("kill", keepalived)
     try:
         _wait_holder(lab, "srv3")
     finally:
-        engine.docker("start", keepalived)
+        engine.cli.docker("start", keepalived)
 
 
 @pytest.mark.parametrize(("holder", "service"), [("srv3", "pooled"), ("srv1", "rw")])

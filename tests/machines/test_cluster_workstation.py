@@ -28,7 +28,7 @@ def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) 
     other.path.mkdir()
     vault.restore(other, PASSPHRASE, tmp_path / "coffre.age")
     before = _running(cluster)
-    engine.docker("image", "rm", *{row["Config"]["Image"] for row in before.values()})
+    engine.cli.docker("image", "rm", *{row["Config"]["Image"] for row in before.values()})
 
     invoke(Cluster.load(other), "up")
 

@@ -26,7 +26,7 @@ def volumes(machines: list[Machine]) -> list[str]:
     """One on each machine, named after it; the last machine's first."""
     placed = [Located(f"essai-{machine.name}", machine) for machine in reversed(machines)]
     for volume in placed:
-        engine.docker("volume", "create", "--label=fr.citadelle.essai=1", volume)
+        engine.cli.docker("volume", "create", "--label=fr.citadelle.essai=1", volume)
     return list(placed)
 
 
@@ -39,9 +39,9 @@ def test_each_has_its_own(machines: list[Machine], volumes: list[str]) -> None:
 def test_all_at_once(machines: list[Machine], volumes: list[str]) -> None:
     """Listed, looked at in the order of their names, and removed, wherever they are."""
     assert engine.names("volume", machines, essai="1") == sorted(volumes)
-    assert [row["Name"] for row in engine.inspect("volume", *volumes)] == volumes
+    assert [row["Name"] for row in engine.api.inspect("volume", *volumes)] == volumes
 
-    engine.docker("volume", "rm", *volumes)
+    engine.cli.docker("volume", "rm", *volumes)
 
     assert engine.names("volume", machines, essai="1") == []
 
@@ -51,7 +51,7 @@ def test_one_connection(lab: Laboratory, machines: list[Machine]) -> None:
     pending = [Located(f"absent-{number}", machines[0]) for number in range(AT_ONCE)]
 
     def ask(name: str) -> str:
-        return engine.docker("volume", "ls", f"--filter=name={name}", on=machines[0])
+        return engine.cli.docker("volume", "ls", f"--filter=name={name}", on=machines[0])
 
     with ThreadPoolExecutor(AT_ONCE) as pool:
         list(pool.map(ask, pending))
@@ -76,7 +76,7 @@ def test_unknown_key(lab: Laboratory) -> None:
     """Nothing is said to a machine that nobody has vouched for."""
     stranger = Machine("inconnue", ssh=f"root@{lab.hosts['srv1'].address}")
     with pytest.raises(ssh.UnreachableError, match="clé d'hôte inconnue"):
-        engine.docker("version", on=stranger)
+        engine.cli.docker("version", on=stranger)
 
 
 def test_one_operator_at_a_time(machines: list[Machine]) -> None:
@@ -94,13 +94,13 @@ def test_one_operator_at_a_time(machines: list[Machine]) -> None:
 def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
     """Unknown within seconds; and there again, seconds after it is, for the same program."""
     last, host = machines[-1], lab.hosts[machines[-1].name]
-    engine.docker("version", on=last)
+    engine.cli.docker("version", on=last)
     host.cut_power()
     start = time.monotonic()
     with pytest.raises(CitadelleError):
-        engine.docker("version", on=last)
+        engine.cli.docker("version", on=last)
     with pytest.raises(ssh.UnreachableError, match=f"{last.name} : ne répond pas"):
-        engine.docker("version", on=last)
+        engine.cli.docker("version", on=last)
     assert time.monotonic() - start < NOTICED_SECONDS
 
     host.boot()
@@ -108,7 +108,7 @@ def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
     def refused() -> str | None:
         """A machine that was silent is not asked again at once."""
         try:
-            return None if engine.docker("version", on=last) else "muette"
+            return None if engine.cli.docker("version", on=last) else "muette"
         except ssh.UnreachableError as error:
             return str(error)
 
@@ -127,7 +127,7 @@ def test_server_without_python(lab, machines):
         host.sh(f"printf 'DisableForwarding no\\nAllowTcpForwarding local\\n' > {allowed}")
         host.sh("systemctl restart ssh")
         tunnel.close(machine)
-        assert engine.docker("version", on=machine)
+        assert engine.cli.docker("version", on=machine)
     finally:
         host.sh(f"mv /usr/bin/hidden /usr/bin/python3.13; rm -f {allowed}; systemctl restart ssh")
         tunnel.close(machine)

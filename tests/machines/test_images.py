@@ -22,8 +22,8 @@ def image(machines: list[Machine]) -> Iterator[str]:
     """One that no registry has."""
     make("une")
     yield NAME
-    engine.docker("image", "rm", NAME)
-    engine.docker("image", "rm", *(Located(NAME, machine) for machine in machines[:2]))
+    engine.cli.docker("image", "rm", NAME)
+    engine.cli.docker("image", "rm", *(Located(NAME, machine) for machine in machines[:2]))
 
 
 def make(label: str) -> None:
@@ -31,7 +31,7 @@ def make(label: str) -> None:
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as tar:
         tar.addfile(tarfile.TarInfo("vide"))
-    engine.docker("import", f"--change=LABEL essai={label}", "-", NAME, stdin=layer.getvalue())
+    engine.cli.docker("import", f"--change=LABEL essai={label}", "-", NAME, stdin=layer.getvalue())
 
 
 def test_sent_once(machines: list[Machine], image: str, tmp_path: Path) -> None:
@@ -45,11 +45,11 @@ def test_sent_once(machines: list[Machine], image: str, tmp_path: Path) -> None:
     assert sent() == ["Images pour srv1, srv2", "Envoi à srv1, srv2"]
     assert sent() == []
 
-    engine.docker("image", "rm", Located(image, machines[0]))
+    engine.cli.docker("image", "rm", Located(image, machines[0]))
     assert sent() == ["Images pour srv1", "Envoi à srv1"]
 
     make("autre")
     assert sent() == ["Images pour srv1, srv2", "Envoi à srv1, srv2"]
     for machine in machines[:2]:
-        (found,) = engine.inspect("image", Located(image, machine))
+        (found,) = engine.api.inspect("image", Located(image, machine))
         assert found["Config"]["Labels"] == {"essai": "autre"}

@@ -31,7 +31,7 @@ def test_stopped_engine(lab, machines):
 
     prepare.install(sudo.obtain(plans, lambda _: PASSWORD), Steps())
 
-    assert engine.docker("version", on=machine)
+    assert engine.cli.docker("version", on=machine)
     journal = host.sh("journalctl --identifier=sudo")
     assert (prepare.SCRIPT in journal, PASSWORD in journal) == (True, False)
 

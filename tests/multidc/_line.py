@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import origin
 from citadelle.clients import engine, namespace
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.topology import Topology
+from tests.confined import Confined
 
 # No component's; below Linux's ephemeral range (32768), where the engine's DNS listens anywhere.
 PORT = 19999
@@ -137,12 +137,12 @@ class Ends:
                 # It stays when it fails: `_ready` says why.
                 command = ("--entrypoint=python3", server.image, "-c", SERVER)
                 options = (f"--name={name}", f"--label=fr.citadelle.origin={origin()}")
-                engine.docker("run", "--detach", *options, *server.bounds, *command)
+                engine.cli.docker("run", "--detach", *options, *server.bounds, *command)
                 wait_until(lambda: self._ready(name), f"Mesure sur {node}", READY_SECONDS)  # noqa: B023  # asked at once
             yield
         finally:
             for name in names:
-                engine.docker("rm", "--force", name)
+                engine.cli.docker("rm", "--force", name)
 
     def _ready(self, name: str) -> str | None:
         said = engine.logs(name)

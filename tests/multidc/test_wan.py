@@ -136,7 +136,7 @@ def test_dead_line_lets_everything_through(
 ) -> None:
     """A tool of the lab that fails does not cut a site, and the command says so."""
     for node in PG:
-        engine.docker("kill", line.name(arena.topology, node))
+        engine.cli.docker("kill", line.name(arena.topology, node))
     seen = ends.measure("pg1", "pg3", datagrams=DATAGRAMS)
     problems = lab.observe(arena).problems()
 
@@ -171,7 +171,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
 
 def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
     """A command killed between a line and its rules leaves a container: it goes too."""
-    engine.docker(*line.argv(arena, "pg3", SLOW))
+    engine.cli.docker(*line.argv(arena, "pg3", SLOW))
 
     assert lab.off(arena) == ["pg3"]
     assert line.nodes(arena) == set()

@@ -7,8 +7,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
 from citadelle.deploy import compose
+from tests.confined import Confined
 
 CASES = Path(__file__).with_name("_overrides.py").read_text()
 # The build's own import, from a copy of Patroni that sed has changed.

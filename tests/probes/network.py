@@ -60,5 +60,5 @@ def entrances(topology: Topology) -> set[Place]:
 
 def bridge() -> str:
     """Return an address of this machine that is not loopback, and stays without any cluster."""
-    (found,) = engine.inspect("network", "bridge")
+    (found,) = engine.api.inspect("network", "bridge")
     return str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1])

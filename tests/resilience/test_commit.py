@@ -7,9 +7,9 @@ import pytest
 
 from citadelle.apply import lifecycle
 from citadelle.clients import connect, dcs
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.prove.chaos import containers, processes
+from tests.confined import Confined
 from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive

@@ -32,11 +32,11 @@ def test_no_health_check_is_dropped(arena: Cluster) -> None:
     lifecycle.wait_settled(arena)
     node = arena.pg[-1]
     gateway, before = arena.topology.container(f"{node}-gw"), overflows(arena, node)
-    engine.docker("pause", gateway)
+    engine.cli.docker("pause", gateway)
     try:
         time.sleep(FROZEN_SECONDS)  # nothing to wait for: checks pile up with time alone
     finally:
-        engine.docker("unpause", gateway)
+        engine.cli.docker("unpause", gateway)
 
     assert overflows(arena, node) == before
     wait_until(lambda: _unseen(arena, node), f"{node} réveillé", AWAKE_SECONDS)

@@ -114,10 +114,10 @@ def test_failover_while_the_repository_is_away(scene, holder):
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
     if holder == "former primary":
-        engine.docker("start", scene.container(scene.primary))
+        engine.cli.docker("start", scene.container(scene.primary))
         until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
         assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
-    engine.docker("start", scene.container("backup1"))
+    engine.cli.docker("start", scene.container("backup1"))
 
     assert verdict.archive(scene.cluster, known) == []
     assert restored(scene) == 41
@@ -134,7 +134,7 @@ def test_rewind_behind_a_long_checkpoint(scene):
     until(lambda: scene.sql(scene.primary, SEGMENT + ended).endswith("t"), "Checkpoint")
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
-    engine.docker("start", scene.container(scene.primary))
+    engine.cli.docker("start", scene.container(scene.primary))
 
     until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
     scene.write("DROP TABLE dirty")
@@ -160,7 +160,7 @@ def test_site_lost_then_the_other_restarted(scene, batch):
         used = int(backups.flush(cluster)[:8], 16)
         containers.kill(scene, *drills.site(cluster.topology, remote=False))
     survivors = drills.site(cluster.topology, remote=True)
-    engine.docker("restart", "--time=1", *map(scene.container, survivors), seconds=120)
+    engine.cli.docker("restart", "--time=1", *map(scene.container, survivors), seconds=120)
 
     said = scene.task("status", code=1)
     assert ("invoke dr.promote" in said, said.count("✘")) == (True, 1)

@@ -32,7 +32,7 @@ def test_data_of_every_etcd_lost(scene, power_cut):
     containers.kill(scene, *cluster.etcd, *[scene.primary] * power_cut)
     for node in cluster.etcd:
         etcd_member.wipe(cluster, node)
-    engine.docker("start", *map(scene.container, (*cluster.etcd, scene.standby, scene.remote)))
+    engine.cli.docker("start", *map(scene.container, (*cluster.etcd, scene.standby, scene.remote)))
     scene.wait_problem("etcd a perdu ses données")
 
     scene.task("up")
@@ -83,7 +83,7 @@ def test_forced_promotion(scene):
     containers.kill(scene, scene.primary)
     digest = f"cat {volumes.PGDATA}/global/pg_control {volumes.PGDATA}/pg_wal/0* | cksum"
     before = volumes.within(scene.cluster, scene.primary, digest)
-    engine.docker("start", *map(scene.container, (scene.standby, scene.remote)))
+    engine.cli.docker("start", *map(scene.container, (scene.standby, scene.remote)))
     scene.wait_problem("personne n'est promu")
     until(lambda: [m["state"] for m in scene.status()["members"]] == ["running"] * 2, "Survivants")
 
@@ -143,7 +143,7 @@ def test_missing_wal_without_the_repository(scene):
     since, (fault,) = datetime.now(UTC), named("wal-recycle")
     fault.inject(scene)
     containers.kill(scene, "backup1")
-    engine.docker("start", scene.container(scene.standby))
+    engine.cli.docker("start", scene.container(scene.standby))
 
     until(lambda: scene.standby in dcs.read(scene.cluster).complete, "Réplica synchrone")
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
@@ -158,7 +158,7 @@ def test_wal_that_the_lost_primary_never_archived(scene):
         scene.write(f"INSERT INTO kept VALUES ({n})")  # noqa: S608  # a number
     containers.kill(scene, *containers.pod(scene.primary))
     assert scene.rows() == [1, 2, 3, 4]
-    engine.docker("unpause", scene.container("backup1"))
+    engine.cli.docker("unpause", scene.container("backup1"))
 
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
 
@@ -179,7 +179,7 @@ def test_last_segment_that_the_standby_never_marked(scene):
     engine.execute(standby, "sh", "-c", f"rm {volumes.DATA}/unarchived/{segment}-*")
     containers.kill(scene, *containers.pod(scene.primary))
     assert scene.rows() == [1, 2]
-    engine.docker("unpause", scene.container("backup1"))
+    engine.cli.docker("unpause", scene.container("backup1"))
 
     until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
     assert f"segment {segment} archivé" in engine.logs(standby)

@@ -107,7 +107,7 @@ def test_damaged_etcd_member(scene):
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
     volumes.within(scene.cluster, node, f"{damage} of={volumes.DATA}/etcd/member/snap/db")
-    engine.docker("start", scene.container(node))
+    engine.cli.docker("start", scene.container(node))
 
     scene.wait_problem(f"{node} ne démarre pas (")
     assert f"invoke node.rebuild {node}" in scene.task("doctor")

@@ -41,7 +41,7 @@ class Run:
 
 def starts(topology: Topology) -> dict[str, str]:
     """Return when each container was started."""
-    found = engine.inspect("container", *(topology.container(name) for name in RESTARTED))
+    found = engine.api.inspect("container", *(topology.container(name) for name in RESTARTED))
     return {
         name: container["State"]["StartedAt"]
         for name, container in zip(RESTARTED, found, strict=True)
@@ -107,12 +107,12 @@ def test_unhealthy_cluster_is_not_touched(settled: Cluster) -> None:
     """A member is away: one more restart could cost the quorum."""
     stopped = settled.topology.container(ETCD[-1])
     before = starts(settled.topology)
-    engine.docker("stop", stopped)
+    engine.cli.docker("stop", stopped)
     try:
         done = roll(settled)
         after = starts(settled.topology)
     finally:
-        engine.docker("start", stopped)
+        engine.cli.docker("start", stopped)
     wait_until(lambda: health(settled), "Cluster sain", HEALTH_SECONDS)
     assert (done.returncode, after) == (2, before)
     assert ETCD[-1] in done.stderr

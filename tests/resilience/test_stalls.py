@@ -30,7 +30,7 @@ def play(scene, name, inject, restore, **expected):
 @contextmanager
 def on_a_loop_device(scene, node, folder):
     """Move a node's data to a file system of its own, and back; yield where it is mounted."""
-    volume = engine.inspect("volume", f"{scene.cluster.name}_data-{node}")[0]["Mountpoint"]
+    volume = engine.api.inspect("volume", f"{scene.cluster.name}_data-{node}")[0]["Mountpoint"]
     disk, place = folder / "disk", folder / "mounted"
     place.mkdir()
     containers.stop(scene, node)

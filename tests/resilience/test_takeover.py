@@ -88,7 +88,7 @@ def come_back(arena: Cluster, *nodes: str) -> None:
     """
     fence.allow(arena.topology, {}, *(node for node in nodes if node in PG))
     names = [name for node in nodes for name in arena.topology.services(node)]
-    engine.docker("start", *(arena.topology.container(name) for name in names))
+    engine.cli.docker("start", *(arena.topology.container(name) for name in names))
 
 
 @pytest.fixture

@@ -33,9 +33,9 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.variant]
 
 def hold_back(image: str, package: str) -> None:
     """Have an image believe that its package is an older one."""
-    user = engine.inspect("image", image)[0]["Config"]["User"] or "0"
+    user = engine.api.inspect("image", image)[0]["Config"]["User"] or "0"
     text = HOLD_BACK.format(image=image, package=package, version=OLDER, user=user)
-    engine.docker("build", f"--tag={image}", "-", stdin=text.encode())
+    engine.cli.docker("build", f"--tag={image}", "-", stdin=text.encode())
 
 
 @pytest.fixture(scope="module")

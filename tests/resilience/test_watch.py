@@ -26,7 +26,7 @@ def test_new_primary_is_seen(arena: Cluster) -> None:
     lifecycle.wait_settled(arena)
     patroni, prometheus = Patroni(arena), Prometheus(arena)
     old, killed = patroni.leader(), time.monotonic()
-    engine.docker("kill", arena.topology.container(str(old)))
+    engine.cli.docker("kill", arena.topology.container(str(old)))
 
     found: list[str] = []
 
@@ -39,7 +39,7 @@ def test_new_primary_is_seen(arena: Cluster) -> None:
     wait_until(lambda: _not_shown(prometheus, found), "Supervision", SEEN_SECONDS, poll=0.1)
     print(f"{found[0]} vu après {time.monotonic() - started:.1f} s")
     # A minute without a synchronous replica would rightly wake somebody.
-    engine.docker("start", arena.topology.container(str(old)))
+    engine.cli.docker("start", arena.topology.container(str(old)))
     lifecycle.wait_settled(arena)
 
     since = f"[{time.monotonic() - killed:.0f}s]"

@@ -10,7 +10,7 @@ from pathlib import Path
 from citadelle import pki
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, namespace, postgres
-from citadelle.clients.confined import WRITE_ANY, Confined
+from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd_users import PATRONI_ROLE, READWRITE
 from citadelle.clients.patroni import Patroni
@@ -19,6 +19,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.roles import TOOLS, Role
 from citadelle.prove.audit.dcs import LEASES
 from citadelle.prove.chaos.processes import reload_haproxy
+from tests.confined import Confined
 from tests.laboratory import CONTAINERS, HAPROXY, PG
 
 POD, BALANCER = PG[0], HAPROXY[1]
@@ -98,7 +99,7 @@ def clear_listener(copy: Cluster) -> Iterator[None]:
     """Open a port in clear inside a pod."""
     container, address = copy.topology.container(POD), str(copy.topology.address(POD, "pg"))
     serve = ("python3", "-m", "http.server", "--bind", address, str(LISTENER_PORT))
-    engine.docker("exec", "--detach", container, *serve, "--directory=/tmp")
+    engine.cli.docker("exec", "--detach", container, *serve, "--directory=/tmp")
     opened = f"exec 3<>/dev/tcp/{address}/{LISTENER_PORT}"
 
     def missing() -> str | None:
@@ -143,11 +144,11 @@ def secret_in_an_environment(copy: Cluster) -> Iterator[None]:
     labels = {"cluster": copy.name, "ca": pki.fingerprint(copy.home)}
     argv = ["run", "--detach", f"--name={name}", f"--env=PGPASSWORD={secret.reveal()}"]
     argv += [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
-    engine.docker(*argv, "--network=none", images.name(copy.topology, "tools"), "sleep", "600")
+    engine.cli.docker(*argv, "--network=none", images.name(copy.topology, "tools"), "sleep", "600")
     try:
         yield
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)
 
 
 @contextlib.contextmanager
@@ -166,7 +167,7 @@ def capability(copy: Cluster) -> Iterator[None]:
 def _recreate(copy: Cluster, *more: Path) -> None:
     files = [f"--file={path}" for path in more]
     argv = compose.command(copy, *files, "up", "--detach", "--no-deps", BALANCER)
-    engine.docker(*argv)
+    engine.cli.docker(*argv)
 
 
 @contextlib.contextmanager
@@ -217,7 +218,7 @@ def way_out(copy: Cluster) -> Iterator[None]:
     try:
         yield
     finally:
-        engine.docker("restart", container)
+        engine.cli.docker("restart", container)
 
 
 @contextlib.contextmanager

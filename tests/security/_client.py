@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from citadelle.clients import connect
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
+from tests.confined import Confined
 
 SCRIPT = Path(__file__).with_name("_query.py")
 SECONDS = 60

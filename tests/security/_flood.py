@@ -17,10 +17,10 @@ from typing import Any
 import psycopg
 
 from citadelle.clients import connect
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+from tests.confined import Confined
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 
 SCRIPT = Path(__file__).with_name("_attack.py")

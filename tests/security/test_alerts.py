@@ -31,13 +31,13 @@ def told(copy: Cluster) -> Iterator[str]:
         return ", ".join({"COURRIEL", "WEBHOOK"} - found) or None
 
     with alert_receivers.listening(copy):
-        engine.docker("pause", *gateways)
+        engine.cli.docker("pause", *gateways)
         try:
             wait_until(missing, "Alerte « AucunPrimaire »", TOLD_SECONDS)
             if _nagios.installed():
                 assert _nagios.check(copy, "AucunPrimaire") == _nagios.CRITICAL
         finally:
-            engine.docker("unpause", *gateways)
+            engine.cli.docker("unpause", *gateways)
             # The load balancers look again every second or two: the next test finds it serving.
             lifecycle.wait_settled(copy)
         yield alert_receivers.received(copy)

@@ -40,7 +40,7 @@ def test_source_that_hangs_is_unknown(copy: Cluster, tmp_path: Path) -> None:
     """It takes connections and says nothing; its last values are seconds old."""
     source = copy.topology.container(f"{copy.topology.backup[0]}-metrics")
     prometheus = Prometheus(copy)
-    engine.docker("pause", source)
+    engine.cli.docker("pause", source)
     try:
         wait_until(
             lambda: None if prometheus.query('up{job="depot"} == 0') else "répond encore",
@@ -49,7 +49,7 @@ def test_source_that_hangs_is_unknown(copy: Cluster, tmp_path: Path) -> None:
         )
         figures = FIGURES.search(_page(copy, tmp_path))
     finally:
-        engine.docker("unpause", source)
+        engine.cli.docker("unpause", source)
 
     assert figures
     assert {*re.findall("<dd>(.*?)</dd>", figures[1])} == {"inconnu"}

@@ -65,7 +65,7 @@ def address(topology: Topology, last: int) -> IPv4Address:
 
 def started(topology: Topology) -> dict[str, str]:
     """Return when each PostgreSQL container was started."""
-    found = engine.inspect("container", *(topology.container(node) for node in PG))
+    found = engine.api.inspect("container", *(topology.container(node) for node in PG))
     return {one["Name"]: one["State"]["StartedAt"] for one in found}
 
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from citadelle.clients import engine, namespace
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.topology import Topology
+from tests.confined import Confined
 from tests.laboratory import HAPROXY, PGBOUNCER
 
 SCRIPT = Path(__file__).with_name("_neighbour.py")
@@ -49,12 +49,12 @@ def neighbour(topology: Topology) -> Iterator[str]:
     machine = Confined(images.name(topology, "tools"), user=0, options=options)
     machine.run("sleep", str(LIFE_SECONDS))
     try:
-        pid = str(engine.inspect("container", name)[0]["State"]["Pid"])
+        pid = str(engine.api.inspect("container", name)[0]["State"]["Pid"])
         namespace.helper(pod, "host", "--pid=host").run("sh", "-euc", PLUG, "sh", pid)
         namespace.run(name, pod, "sh", "-euc", ROUTE)
         yield name
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)
 
 
 def test_neighbour_is_turned_away(topology: Topology, neighbour: str) -> None:

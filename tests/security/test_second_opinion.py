@@ -12,7 +12,6 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.doors import DOORS, Door, Protocol
@@ -20,6 +19,7 @@ from citadelle.model.networks import ATTACHED, FIRST_HOST, NETWORKS
 from citadelle.model.places import kind_of
 from citadelle.model.roles import TOOLS
 from citadelle.model.topology import Topology
+from tests.confined import Confined
 from tests.probes.tls import at_once
 
 SCAN_SECONDS = 120

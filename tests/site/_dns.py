@@ -8,7 +8,7 @@ from pathlib import Path
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from tests.confined import Confined
 
 SCRIPT = Path(__file__).with_name("_dns_servers.py")
 SECONDS = 180
@@ -59,9 +59,9 @@ def running(name, image, pki, ports):
     with ExitStack() as stack:
         addresses = []
         for network in (f"{name}-old", f"{name}-new"):
-            engine.docker("network", "create", network)
-            stack.callback(engine.docker, "network", "rm", network)
-            (found,) = engine.inspect("network", network)
+            engine.cli.docker("network", "create", network)
+            stack.callback(engine.cli.docker, "network", "rm", network)
+            (found,) = engine.api.inspect("network", network)
             addresses.append(str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1]))
         options = [f"--volume={pki}:/pki:ro", "--tmpfs=/tmp"]
         # Not the image's label: the audit would count it among the cluster's containers.
@@ -70,7 +70,7 @@ def running(name, image, pki, ports):
         arguments = (SCRIPT.read_text(), ",".join(addresses), ",".join(map(str, ports)))
         confined = Confined(image, network="host", user=0, rights=rights, options=options)
         confined.detach(name, "/usr/bin/python3", "-uc", *arguments)
-        stack.callback(engine.docker, "rm", "--force", name)
+        stack.callback(engine.cli.docker, "rm", "--force", name)
         servers = Servers(name, *addresses)
         until(lambda: "PRET" in servers.said(), "Serveur DNS")
         yield servers

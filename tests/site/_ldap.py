@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
 from citadelle.deploy import debian, image_build, images
+from tests.confined import Confined
 from tests.probes.network import bridge
 
 NAME, BASE = "annuaire.chu.test", "dc=chu,dc=test"
@@ -102,7 +102,7 @@ def _image(settings):
     if image not in images.known():
         base = f"--build-arg=BASE={debian.base_image(settings)}"
         argv = ("build", "--force-rm", f"--tag={image}", base, "-")
-        engine.docker(*argv, stdin=RECIPE.encode(), seconds=image_build.BUILD_SECONDS)
+        engine.cli.docker(*argv, stdin=RECIPE.encode(), seconds=image_build.BUILD_SECONDS)
     return image
 
 
@@ -110,7 +110,7 @@ def _image(settings):
 def running(cluster):
     """Start one on this machine's own address, and remove it afterwards."""
     name, address = f"annuaire-{cluster.name}", bridge()
-    engine.docker("rm", "--force", name)
+    engine.cli.docker("rm", "--force", name)
     # None of the cluster's containers, which the audit counts.
     options = ["--detach", f"--name={name}", f"--tmpfs=/tmp:uid={NOBODY}"]
     box = Confined(_image(cluster.settings), "host", NOBODY, options=options)
@@ -120,4 +120,4 @@ def running(cluster):
         wait_until(found.missing, name, START_SECONDS)
         yield found
     finally:
-        engine.docker("rm", "--force", name)
+        engine.cli.docker("rm", "--force", name)

@@ -156,7 +156,9 @@ def test_down_then_up_without_a_disk(moved, loops):
     if Patroni(cluster).leader() == node:
         succeed(cluster, "switchover")
     succeed(cluster, "down")
-    dangling = engine.docker("volume", "ls", "-qf", "dangling=true", "-f", f"name={cluster.name}_")
+    dangling = engine.cli.docker(
+        "volume", "ls", "-qf", "dangling=true", "-f", f"name={cluster.name}_"
+    )
     assert [
         name for name in dangling.split() if "_conf-" not in name and "_gauge" not in name
     ] == []

@@ -14,12 +14,13 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import engine, keeper
-from citadelle.clients.confined import Confined, labels, owned
+from citadelle.clients.confined import owned
 from citadelle.clients.disks import store
 from citadelle.deploy import disks as described
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Located
+from tests.confined import Confined, labels
 from tests.site import _loops
 from tests.unit import factory
 
@@ -85,7 +86,7 @@ class Bench:
 
     def dangling(self):
         """Return the volumes that `docker volume prune` would delete, gauges apart."""
-        found = engine.docker("volume", "ls", "-qf", "dangling=true", "-f", f"name={NAME}_")
+        found = engine.cli.docker("volume", "ls", "-qf", "dangling=true", "-f", f"name={NAME}_")
         return [name for name in found.split() if "_gauge" not in name]
 
 
@@ -123,7 +124,7 @@ def bench(home, pod, one, other, monkeypatch):
     finally:
         removal.destroy(NAME, pki.fingerprint(home))
     assert not [*one.path.glob(f"{NAME}*"), *other.path.glob(f"{NAME}*")]
-    assert not engine.docker("ps", "-aqf", f"name={NAME}")
+    assert not engine.cli.docker("ps", "-aqf", f"name={NAME}")
 
 
 def test_there_elsewhere_and_back(bench, one, other):
@@ -154,7 +155,7 @@ def test_there_elsewhere_and_back(bench, one, other):
 
 def test_killed_after_each_step(bench, one, monkeypatch):
     """Nothing starts halfway, no prune would take the files, and the next `up` goes on."""
-    before, real, seen, dead = bench.sh(CONTENT), engine.docker, set(), []
+    before, real, seen, dead = bench.sh(CONTENT), engine.cli.docker, set(), []
 
     def docker(*argv, **options):
         if dead:
@@ -177,7 +178,7 @@ def test_killed_after_each_step(bench, one, monkeypatch):
         seen.clear()
         while True:
             with monkeypatch.context() as patch, suppress(Killed):
-                patch.setattr(engine, "docker", docker)
+                patch.setattr(engine.cli, "docker", docker)
                 bench.up(**paths)
                 break
             print(dead.pop())
@@ -220,7 +221,7 @@ def test_failed_copy_leaves_the_node_running_where_it_was(bench, one):
     with pytest.raises(CitadelleError, match="No space left"):
         bench.up(data=one)
 
-    assert engine.inspect("container", f"{NAME}-pg1")[0]["State"]["Running"]
+    assert engine.api.inspect("container", f"{NAME}-pg1")[0]["State"]["Running"]
     assert bench.store.places()["data-pg1"] == ""
 
 
@@ -229,11 +230,11 @@ def test_unmounted_disk_starts_nothing(bench, one):
     bench.up(data=one)
     cluster = bench.cluster(data=one)
     bench.start()
-    engine.docker("stop", f"{NAME}-pg1")
+    engine.cli.docker("stop", f"{NAME}-pg1")
     one.unmount()
     with pytest.raises(CitadelleError, match="le disque n'est pas monté"):
-        engine.docker("start", f"{NAME}-pg1")
-    assert engine.unmounted(engine.inspect("container", f"{NAME}-pg1")[0]["State"]["Error"])
+        engine.cli.docker("start", f"{NAME}-pg1")
+    assert engine.unmounted(engine.api.inspect("container", f"{NAME}-pg1")[0]["State"]["Error"])
     assert [*described.absent(cluster)] == ["pg1"]
     assert [*one.path.iterdir()] == []
     with pytest.raises(CitadelleError, match="Rien n'a été supprimé"):
@@ -253,8 +254,8 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
     """After `docker system prune --volumes`, or on a machine that was installed again."""
     before, cluster = bench.sh(CONTENT), bench.cluster(data=one)
     bench.up(data=one)
-    engine.docker("rm", *keeper.found(NAME, bench.store.ca, [bench.store.machine]))
-    engine.docker("volume", "rm", f"{NAME}_data-pg1")
+    engine.cli.docker("rm", *keeper.found(NAME, bench.store.ca, [bench.store.machine]))
+    engine.cli.docker("volume", "rm", f"{NAME}_data-pg1")
     with pytest.raises(CitadelleError, match=r"disks\.accept pg1"):
         bench.up(data=one)
     disks.accept(cluster, "pg1", print)
@@ -269,7 +270,7 @@ def test_down_leaves_nothing_to_prune(bench):
     removal.down(bench.cluster())
 
     assert bench.dangling() == []
-    assert not engine.docker("ps", "-qf", f"name={NAME}")
+    assert not engine.cli.docker("ps", "-qf", f"name={NAME}")
     bench.start()
     disks.tidy(bench.cluster())
     assert keeper.found(NAME, bench.store.ca, [bench.store.machine]) == []

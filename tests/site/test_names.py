@@ -97,7 +97,7 @@ def test_servers_are_reached_by_name(named, servers):
 def test_postgresql_gains_no_way_out(named):
     """Its pod is given no DNS server, and the relay carries neither the DNS nor another port."""
     pod, relay = named.topology.container("pg1-net"), str(named.topology.address("import", "pg"))
-    (found,) = engine.inspect("container", pod)
+    (found,) = engine.api.inspect("container", pod)
 
     assert not found["HostConfig"]["Dns"]
     assert {_dns.call(pod, relay, port) for port in (53, PORTS["SYSLOG_PORT"])} == {"TimeoutError"}

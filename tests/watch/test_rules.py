@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import Role
+from tests.confined import Confined
 from tests.laboratory import CONTAINERS
 from tests.watch._scenes import MINUTES, SCENES, WELL, Scene
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import containers, disks, freshness
+from citadelle.deploy import disks, freshness
 from citadelle.model.cluster import Cluster
 from citadelle.model.disks import WAL, devices, paths
 from citadelle.prove.audit import confinement, fleet, inside, isolation
@@ -37,7 +37,7 @@ def _listed(cluster: Cluster) -> Finding:
         for name, item in sorted(found.items()):
             if name not in wanted and not fleet.operators(item):
                 yield f"{name} : inconnu de la topologie"
-            elif (state := item["State"]["Status"]) != "running":
+            elif (state := item.container.status) != "running":
                 yield f"{name} : {state}"
 
     good = f"{len(wanted)} conteneurs, tous attendus et en marche"
@@ -59,7 +59,7 @@ Check = Callable[[Cluster], Finding]
 def _ruled(
     good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] = (), vip: str = ""
 ) -> Check:
-    """Return a check of every container: rules over its JSON, then over its inside.
+    """Return a check of every container: rules over its definition, then over its inside.
 
     ``show`` is the part of the JSON that an auditor looks at; ``vip``, what is otherwise for the
     containers of the virtual address.
@@ -95,15 +95,15 @@ def _faults(
 def _volumes(cluster: Cluster) -> Finding:
     """Judge the volumes: a local one may hide a directory of the machine in its options."""
     names = sorted({name for row in expected(cluster.topology) for name, _, _ in row.mounts})
-    found = engine.inspect("volume", *names)
+    found = [*map(engine.volumes.get, names)]
     described = {
-        f"{cluster.name}_{volume}": {"type": "none", "o": "bind", "device": directory}
+        f"{cluster.name}_{volume}": engine.volumes.bind(directory)
         for volume, directory in devices(cluster.topology).items()
     }
     faults = [
-        f"{v['Name']} : pilote {v['Driver']}, options {sorted(v['Options'] or {})}"
+        f"{v.name} : pilote {v.driver}, options {sorted(v.options)}"
         for v in found
-        if v["Driver"] != "local" or (v["Options"] and v["Options"] != described.get(v["Name"]))
+        if v.driver != "local" or (v.options and v.options != described.get(v.name))
     ]
     good = f"{len(found)} volumes gérés par le moteur, sans option"
     good += " hors les disques de machines.yml" if described else ""
@@ -125,11 +125,10 @@ def _disks(cluster: Cluster) -> Finding:
 def _images(cluster: Cluster) -> Finding:
     """Judge the images' own description: account, variables, labels."""
     accounts = {row.image: row for row in expected(cluster.topology)}
-    found = engine.inspect("image", *accounts)
+    found = {tag: engine.images.get(tag) for tag in accounts}
 
     def faults() -> Iterator[str]:
-        for image in found:
-            (tag,) = [tag for tag in image["RepoTags"] if tag in accounts]
+        for tag, image in found.items():
             yield from (f"{tag} : {fault}" for fault in confinement.described(image))
 
     good = f"{len(found)} images : ni variable ni étiquette inattendue"
@@ -139,8 +138,7 @@ def _images(cluster: Cluster) -> Finding:
 def _bases(cluster: Cluster) -> Finding:
     """Judge what the images say that they were built upon: one base, known by its digest."""
     names = sorted({row.image for row in expected(cluster.topology)})
-    labels = [image["Config"].get("Labels") or {} for image in engine.inspect("image", *names)]
-    found = {labels.get("fr.citadelle.base", "base inconnue") for labels in labels}
+    found = {engine.images.get(name).labels.get("base", "base inconnue") for name in names}
     faults = sorted(base for base in found if len(found) > 1 or "@sha256:" not in base)
     command = f"docker image inspect --format '{{{{json .Config.Labels}}}}' {' '.join(names)}"
     return judged(faults, f"{len(names)} images faites de {', '.join(found)}", command)
@@ -148,7 +146,7 @@ def _bases(cluster: Cluster) -> Finding:
 
 def _corrections(cluster: Cluster) -> Finding:
     """Judge the day up to which the images in use hold what Debian has corrected."""
-    found = containers.images(cluster.topology, fleet.inspected(cluster))
+    found = {one.container.image_id for one in fleet.inspected(cluster).values()}
     day = freshness.as_of(cluster.home, found)
     if day is None:
         raise CitadelleError("date des paquets inconnue : une image en marche a disparu")

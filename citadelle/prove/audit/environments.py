@@ -39,9 +39,9 @@ def shown(cluster: Cluster, rows: Iterable[Expected], hidden: list[str]) -> Iter
 def _texts(cluster: Cluster, row: Expected) -> dict[str, str]:
     """Return what one container's processes show, by who looks."""
     name = cluster.topology.container(row.name)
-    found = {f"docker top {name}": engine.docker("top", name)}
+    found = {f"docker top {name}": engine.containers.processes(name)}
     for uid in sorted({uid for uid, _ in row.rights.processes}):
-        text = engine.docker("exec", "--user", str(uid), name, "sh", "-c", READ)
+        text = engine.execute(name, "sh", "-c", READ, user=str(uid))
         found[f"/proc de {name} (uid {uid})"] = text
     return found
 

@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives.serialization import (
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, streams
-from citadelle.clients.confined import Confined, owned
+from citadelle.clients import streams
+from citadelle.clients.confined import UNLISTED, Confined, Mount, Tmpfs, Volume, owned
 from citadelle.deploy import delivery, images, secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.credentials import LENT, held_by
@@ -134,16 +134,22 @@ def _reader(
     # The engine would make a missing volume without a word.
     if missing := {*volumes} - {*owned(cluster, "volume", [machine])}:
         raise CitadelleError(f"Volumes absents : {', '.join(sorted(missing))}.")
-    mounts = [
-        f"--mount=type=volume,source={volume},target=/volumes/{volume.removeprefix(start)},"
-        "readonly,volume-nocopy"
-        for volume in volumes
+    mounts: list[Mount] = [Tmpfs(f"/volumes/{WITNESS}")]
+    mounts += [
+        Volume(v, f"/volumes/{v.removeprefix(start)}", read_only=True, bare=True) for v in volumes
     ]
-    options = ["--pull=never", "--workdir=/volumes", f"--tmpfs=/volumes/{WITNESS}"]
-    options += ["--env=LC_ALL=C", "--label=fr.citadelle.cluster=", "--label=fr.citadelle.ca="]
     image, rights = Located(images.name(cluster.topology, "pod"), machine), ["DAC_READ_SEARCH"]
-    reader = Confined(image, user=0, rights=rights, options=[*options, *mounts])
-    return engine.command(*reader.argv(program, *arguments, interactive=True))
+    reader = Confined(
+        image,
+        user=0,
+        rights=rights,
+        mounts=mounts,
+        workdir="/volumes",
+        environment={"LC_ALL": "C"},
+        labels=UNLISTED,
+        logged=False,
+    )
+    return reader.command(program, *arguments, stdin=True)
 
 
 def misplaced(container: Container, files: Iterable[File], expected: set[str]) -> Iterator[str]:

@@ -3,40 +3,43 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
+from citadelle.clients.engine import security
+from citadelle.clients.engine.security import Confinement
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import TOOLS
 from citadelle.model.topology import Topology
 from citadelle.prove.audit import inside
-from citadelle.prove.audit.confinement import Inspect
 from citadelle.prove.audit.inside import Inside
 from citadelle.prove.audit.reads import once
 from citadelle.prove.audit.rights import expected
 
 
 @once
-def inspected(cluster: Cluster) -> dict[str, Inspect]:
+def inspected(cluster: Cluster) -> dict[str, Confinement]:
     """Return what the engine knows of each container of the cluster, by the topology's name."""
     names = owned(cluster, "container")
-    return named(cluster.topology, engine.inspect("container", *names))
+    return named(cluster.topology, security.find(*names))
 
 
-def named(topology: Topology, found: list[Inspect]) -> dict[str, Inspect]:
-    """Return the containers by name, and in NetworkMode the name for the identifier."""
-    names = {item["Id"]: topology.short(item["Name"]) for item in found}
-    for item in found:
-        kind, _, identifier = item["HostConfig"]["NetworkMode"].partition(":")
-        if kind == "container":
-            item["HostConfig"]["NetworkMode"] = f"container:{names.get(identifier, identifier)}"
-    return {names[item["Id"]]: item for item in found}
+def named(topology: Topology, found: list[Confinement]) -> dict[str, Confinement]:
+    """Return the containers by name, and in their network mode the name for the identifier."""
+    names = {item.container.id: topology.short(item.container.name) for item in found}
+    modes = {f"container:{identifier}": f"container:{name}" for identifier, name in names.items()}
+    return {
+        names[item.container.id]: replace(
+            item, network_mode=modes.get(item.network_mode, item.network_mode)
+        )
+        for item in found
+    }
 
 
-def operators(found: Inspect) -> bool:
+def operators(found: Confinement) -> bool:
     """Tell whether this is the container of an operator's command, or a copy that one restored."""
-    labels = found["Config"]["Labels"] or {}
-    return labels.get("com.docker.compose.service") == TOOLS or "fr.citadelle.copy" in labels
+    return found.container.service == TOOLS or "copy" in found.container.labels
 
 
 @once

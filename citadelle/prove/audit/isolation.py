@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
 
-from citadelle.clients import engine
+from citadelle.clients import engine, keeper, namespace
 from citadelle.clients.confined import owned
+from citadelle.clients.engine.networks import Network
 from citadelle.model.cluster import Cluster
 from citadelle.model.networks import NETWORKS
 from citadelle.model.places import kind_of
@@ -21,7 +21,6 @@ from citadelle.prove.audit.reads import inside_command, judged, once
 from citadelle.prove.audit.rights import Expected, expected
 
 PUBLISHED, OUTGOING = "front", "out"
-MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
 # A machine next door answers, or refuses, within milliseconds.
 ANSWER_SECONDS = 2
 # What a machine outside may offer or refuse: names, HTTPS, HTTP.
@@ -37,44 +36,50 @@ PROBE = (
 )
 
 SSH_PORT = 22
+# Of scripts/server/citadelle-reseau, as nft lists them.
+BRIDGE_RULES = (
+    'iifname "ctdi*" oifname != "ctdi*" drop',
+    'iifname != "ctdi*" oifname "ctdi*" drop',
+    'iifname "ctdc*" oifname != "ctdc*" ct state new drop',
+)
 
 Outside = tuple[str, int]
 
 
-def network_faults(topology: Topology, network: str, found: dict[str, Any]) -> Iterator[str]:
-    """Yield what would let a network of the cluster be entered or left, from its JSON."""
-    if found["Driver"] != "bridge":
-        yield f"{network} : pilote {found['Driver']}"
-    if found["EnableIPv6"]:
+def network_faults(topology: Topology, network: str, found: Network) -> Iterator[str]:
+    """Yield what would let a network of the cluster be entered or left."""
+    if found.driver != "bridge":
+        yield f"{network} : pilote {found.driver}"
+    if found.ipv6:
         yield f"{network} : IPv6, que rien ne filtre ici"
-    if found["Attachable"] or found["Ingress"]:
+    if found.attachable:
         yield f"{network} : ouvert à d'autres"
-    subnets = [config["Subnet"] for config in found["IPAM"]["Config"] or []]
+    subnets = [*found.subnets]
     if subnets != [str(topology.subnets[network])]:
         yield f"{network} : {', '.join(subnets)} au lieu de {topology.subnets[network]}"
-    if network not in (PUBLISHED, OUTGOING) and not found["Internal"]:
+    if network not in (PUBLISHED, OUTGOING) and not found.internal:
         yield f"{network} : réseau non interne"
     # On several machines it leads to the others: the pods' filters say what leaves.
     closed = network == PUBLISHED and not topology.several
-    if closed and found["Options"].get(MASQUERADE) != "false":
+    if closed and not found.closed:
         yield f"{network} : la traduction d'adresse donne une sortie"
 
 
-def strangers(network: str, found: dict[str, Any], known: Iterable[str]) -> Iterator[str]:
+def strangers(network: str, found: Network, known: Iterable[str]) -> Iterator[str]:
     """Yield what is attached to a network besides the cluster's own containers."""
-    for attached in (found["Containers"] or {}).values():
-        if attached["Name"] not in known:
-            yield f"{network} : {attached['Name']} y est attaché"
+    for attached in found.members:
+        if attached not in known:
+            yield f"{network} : {attached} y est attaché"
 
 
 @once
-def described(cluster: Cluster) -> list[tuple[str, dict[str, Any]]]:
+def described(cluster: Cluster) -> list[tuple[str, Network]]:
     """Return what the engines know of the cluster's networks, each on every machine that has it."""
-    found = engine.inspect("network", *owned(cluster, "network"))
-    return [(item["Name"].removeprefix(f"{cluster.name}_"), item) for item in found]
+    found = map(engine.networks.get, owned(cluster, "network"))
+    return [(item.name.removeprefix(f"{cluster.name}_"), item) for item in found]
 
 
-def inspected(cluster: Cluster) -> dict[str, dict[str, Any]]:
+def inspected(cluster: Cluster) -> dict[str, Network]:
     """Return the same, one machine standing for all; KeyError when a network is nowhere."""
     found = dict(described(cluster))
     return {network: found[network] for network in NETWORKS}
@@ -148,7 +153,7 @@ def got_out(said: str) -> bool:
     return not (said.endswith(TIMED_OUT) or any(words in said for words in NOWHERE))
 
 
-def unproven(rows: Iterable[Expected], networks: dict[str, dict[str, Any]]) -> Iterator[str]:
+def unproven(rows: Iterable[Expected], networks: dict[str, Network]) -> Iterator[str]:
     """Yield the containers that nothing but a trial would show to be closed in.
 
     Not for the network that is meant to lead out: `filter_faults` tries everybody who is on it.
@@ -156,8 +161,18 @@ def unproven(rows: Iterable[Expected], networks: dict[str, dict[str, Any]]) -> I
     for row in rows:
         for network in sorted(row.networks - {OUTGOING}):
             found = networks[network]
-            if not found["Internal"] and found["Options"].get(MASQUERADE) != "false":
+            if not found.internal and not found.closed:
                 yield f"{row.name} : {network} a une sortie"
+
+
+def unfiltered(cluster: Cluster) -> Iterator[str]:
+    """Yield the Podman machines whose kernel lacks a rule that keeps the networks closed."""
+    needed = {engine.where(one.name) for _, one in described(cluster) if one.needs_filter}
+    for machine in sorted(needed, key=lambda one: one.name):
+        image = keeper.image(cluster.name, machine) or ""
+        rules = namespace.helper(image, "host").run("nft", "--terse", "list", "ruleset", "inet")
+        if not all(rule in rules for rule in BRIDGE_RULES):
+            yield f"{machine.name} : ponts de Podman sans filtre (« invoke machines.prepare »)"
 
 
 def networks(cluster: Cluster) -> Finding:
@@ -174,10 +189,11 @@ def networks(cluster: Cluster) -> Finding:
         for network, item in described(cluster):
             yield from network_faults(cluster.topology, network, item)
             yield from strangers(network, item, known)
+        yield from unfiltered(cluster)
 
-    good = f"internes : {', '.join(n for n, item in found.items() if item['Internal'])} ; "
+    good = f"internes : {', '.join(n for n, item in found.items() if item.internal)} ; "
     good += f"{PUBLISHED} sans traduction d'adresse ; aucun attaché inconnu"
-    names = " ".join(item["Name"] for item in found.values())
+    names = " ".join(item.name for item in found.values())
     return judged(faults(), good, f"docker network inspect {names}")
 
 
@@ -204,10 +220,14 @@ def way_out(cluster: Cluster) -> Finding:
         place = topology.machines[-1].address, SSH_PORT
         rows = [row for row in rows if kind_of(row.name) != "haproxy"]
     if place is None:
-        faults = [*unproven(rows, inspected(cluster)), *filter_faults(cluster)]
+        faults = [
+            *unproven(rows, inspected(cluster)),
+            *unfiltered(cluster),
+            *filter_faults(cluster),
+        ]
         why = "muette" if has_outside() else "inexistante (aucune route par défaut)"
         good = f"aucun essai : la sortie de la machine est {why} ; réseaux fermés selon le moteur"
-        names = [item["Name"] for item in inspected(cluster).values()]
+        names = [item.name for item in inspected(cluster).values()]
         return judged(faults, good, f"docker network inspect {' '.join(names)}")
     where = f"{place[0]}:{place[1]}"
     said = reached(cluster, (row.name for row in rows), place)

@@ -52,7 +52,7 @@ def _names(cluster: Cluster, kind: str) -> list[str]:
 
 def _layers(cluster: Cluster) -> Finding:
     names = _names(cluster, "image")
-    with streams.command(engine.command("save", *names)) as stream:
+    with streams.command(engine.images.save_command(*names)) as stream:
         command = f"docker save {' '.join(names)} | grep -a -F -f SECRETS"
         kind = f"fichiers et couches de {len(names)} images"
         return _searched(cluster, secret_scan.archive(stream), kind, command)
@@ -62,9 +62,9 @@ def _descriptions(cluster: Cluster) -> Finding:
     def texts() -> Iterator[Haystack]:
         for kind in OBJECTS:
             names = _names(cluster, kind)
-            yield f"docker {kind} inspect", [engine.docker(kind, "inspect", *names).encode()]
+            yield f"docker {kind} inspect", [engine.described(kind, *names).encode()]
         for name in _names(cluster, "image"):
-            history = engine.docker("image", "history", "--no-trunc", name)
+            history = "\n".join(step.command for step in engine.images.history(name))
             yield f"docker image history {name}", [history.encode()]
 
     command = f"docker inspect {' '.join(_names(cluster, 'container'))} | grep -F -f SECRETS"
@@ -90,11 +90,11 @@ def _logs(cluster: Cluster) -> Finding:
 
     def texts() -> Iterator[Haystack]:
         for name in names:
-            with streams.command(engine.command("logs", name), both=True) as stream:
+            with streams.command(engine.containers.log_command(name), both=True) as stream:
                 yield f"docker logs {name}", streams.blocks(stream)
         for node in cluster.pg:
             name = cluster.topology.container(node)
-            argv = engine.command("exec", name, "sh", "-c", "cat /var/log/citadelle/*")
+            argv = engine.exec_command(name, "sh", "-c", "cat /var/log/citadelle/*")
             with streams.command(argv) as stream:
                 yield f"journal de {node}", streams.blocks(stream)
 

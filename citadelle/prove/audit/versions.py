@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
+from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
 from citadelle.prove.audit.reads import answer, inside, once, parameters
 
@@ -69,5 +70,12 @@ def all_said(cluster: Cluster) -> dict[str, str]:
 
     names = ("PostgreSQL", "Patroni", *(row[0] for row in COMMANDS))
     found = {name: " ; ".join(sorted(set(versions(name)))) for name in names}
-    engine_version = engine.docker("version", "--format", "{{.Server.Version}}").strip()
-    return {**found, "Docker Engine": engine_version}
+    engines = engine.each(cluster.topology.machines, _engine).values()
+    return {**found, "Docker Engine": " ; ".join(sorted({*engines}))}
+
+
+def _engine(machine: Machine) -> str:
+    try:
+        return str(engine.system.info(machine)).removeprefix("Docker ")
+    except CitadelleError:
+        return f"{machine.name} : inconnue"

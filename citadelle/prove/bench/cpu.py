@@ -62,13 +62,13 @@ class Meter:
         self.parts = parts
         self.pids: dict[Machine, dict[str, int]] = {}
         names = [name for some in parts.values() for name in some]
-        found = engine.inspect("container", *map(topology.container, names))
-        if dead := [one["Name"].lstrip("/") for one in found if not one["State"]["Running"]]:
+        found = [engine.containers.get(topology.container(name)) for name in names]
+        if dead := [one.name for one in found if not one.running]:
             raise CitadelleError(
                 f"Arrêtés : {', '.join(dead)}. La mesure demande un cluster entier."
             )
         for name, one in zip(names, found, strict=True):
-            self.pids.setdefault(topology.container(name).machine, {})[name] = one["State"]["Pid"]
+            self.pids.setdefault(topology.container(name).machine, {})[name] = one.pid
 
     def read(self) -> dict[str, float]:
         """Return the time of each component (µs)."""

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import UID, Role
@@ -35,7 +35,7 @@ class Client:
 
     def pgbench(self, *argv: str, seconds: float) -> str:
         """Return what pgbench said."""
-        return engine.docker("exec", self.name, "pgbench", *argv, seconds=seconds)
+        return engine.execute(self.name, "pgbench", *argv, seconds=seconds)
 
     def psql(self, target: str, script: str, seconds: float) -> str:
         """Return what psql said to a script; the first error ends it."""
@@ -48,23 +48,14 @@ def client(cluster: Cluster) -> Iterator[Client]:
     """Start the client, and remove it whatever happens."""
     compose.ensure(cluster)
     name = cluster.topology.container("bench")
-    _remove(name)
-    options = (
-        "run",
-        "--detach",
-        "--rm",
-        "--no-deps",
-        "--no-TTY",
-        "--name",
-        name,
-        cluster.topology.service("tools"),
+    engine.containers.remove(name)
+    compose.project(cluster).spawn(
+        cluster.topology.service("tools"), name, "sleep", str(LIFE_SECONDS)
     )
-    line = compose.command(cluster, *options, "sleep", str(LIFE_SECONDS))
-    engine.docker(*line)
     try:
         yield Client(name)
     finally:
-        _remove(name)
+        engine.containers.remove(name)
 
 
 @contextmanager
@@ -74,20 +65,19 @@ def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
     Same image, same place between the networks as a load balancer; nothing is published.
     """
     name = cluster.topology.container("bench-haproxy")
-    _remove(name)
+    engine.containers.remove(name)
     try:
-        _confined(cluster, name).run("sleep", str(LIFE_SECONDS))
-        engine.docker("network", "connect", f"{cluster.name}_pg", name)
+        _confined(cluster, name).spawn("sleep", str(LIFE_SECONDS))
+        engine.networks.connect(f"{cluster.name}_pg", name)
         text = configuration(cluster.topology, leader)
         engine.execute(name, "sh", "-c", f"cat > {CONFIGURATION}", stdin=text.encode())
-        engine.docker("exec", "--detach", name, "haproxy", "-db", "-f", CONFIGURATION)
-        (found,) = engine.inspect("container", name)
-        address = str(found["NetworkSettings"]["Networks"][f"{cluster.name}_front"]["IPAddress"])
+        engine.spawn(name, "haproxy", "-db", "-f", CONFIGURATION)
+        address = engine.containers.get(name).addresses[f"{cluster.name}_front"]
         door = f"TCP:{address}:{cluster.settings.haproxy_rw_port},retry=100,interval=0.1"
         engine.execute(name, "socat", "-u", "/dev/null", door, seconds=START_SECONDS)
         yield address
     finally:
-        _remove(name)
+        engine.containers.remove(name)
 
 
 def configuration(topology: Topology, leader: str) -> str:
@@ -118,14 +108,13 @@ def tables(client: Client, target: str) -> Iterator[None]:
 
 def _confined(cluster: Cluster, name: str) -> Confined:
     """Return a container with no right at all, on the applications' network."""
-    options = ["--detach", f"--name={name}", "--pids-limit=64", *labels(cluster)]
-    options += [f"--tmpfs=/tmp:mode=0700,uid={UID[Role.HAPROXY]}"]
     image = cluster.topology.there(compose.image(cluster, "haproxy"), "tools")
-    return Confined(image, f"{cluster.name}_front", "haproxy", options=options)
-
-
-def _remove(name: str) -> None:
-    if engine.docker(
-        "container", "ls", "--all", "--quiet", f"--filter=name=^{name}$", on=engine.where(name)
-    ).strip():
-        engine.docker("rm", "--force", name)
+    return Confined(
+        image,
+        f"{cluster.name}_front",
+        "haproxy",
+        name=name,
+        processes=64,
+        labels=labels(cluster),
+        mounts=[Tmpfs(owner=UID[Role.HAPROXY])],
+    )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
 from citadelle.prove.chaos import processes
@@ -11,7 +9,6 @@ from citadelle.prove.chaos.fault import Field
 
 # compose.yaml gives PostgreSQL as much (`stop_grace_period`).
 STOP_SECONDS = 60
-ENGINE_SECONDS = 120
 
 
 def order(topology: Topology) -> tuple[str, ...]:
@@ -30,17 +27,17 @@ def pod(node: str) -> tuple[str, str]:
 
 def kill(field: Field, *names: str) -> None:
     """SIGKILL: everything in them dies at once and, unlike after a crash, stays dead."""
-    _engine(field, names, "kill")
+    engine.containers.kill(*_touch(field, *names))
 
 
 def stop(field: Field, *names: str) -> None:
     """Stop them as a clean shutdown of the machine does."""
-    _engine(field, names, "stop", f"--time={STOP_SECONDS}")
+    engine.containers.stop(*_touch(field, *names), grace=STOP_SECONDS)
 
 
 def pause(field: Field, *names: str) -> None:
     """Freeze every process; the kernel goes on answering for their sockets."""
-    _engine(field, names, "pause")
+    engine.containers.pause(*_touch(field, *names))
 
 
 def stop_init(field: Field, name: str) -> None:
@@ -50,19 +47,17 @@ def stop_init(field: Field, name: str) -> None:
     20.10, daemon/kill.go): only a restart of the container brings both back.
     """
     field.frozen.add(name)
-    _engine(field, (name,), "kill", "--signal=STOP")
+    engine.containers.kill(*_touch(field, name), signal="STOP")
 
 
-def _engine(field: Field, names: tuple[str, ...], *argv: str) -> None:
+def _touch(field: Field, *names: str) -> list[str]:
     field.touched.update(names)
-    containers = (field.container(name) for name in names)
-    engine.docker(*argv, *containers, seconds=ENGINE_SECONDS)
+    return [*map(field.container, names)]
 
 
-def state(field: Field, name: str) -> dict[str, Any]:
-    """Return what the engine says of a container's state."""
-    found: dict[str, Any] = engine.inspect("container", field.container(name))[0]["State"]
-    return found
+def state(field: Field, name: str) -> engine.Container:
+    """Return what the engine says of a container."""
+    return engine.containers.get(field.container(name))
 
 
 def revive(field: Field) -> None:
@@ -70,17 +65,17 @@ def revive(field: Field) -> None:
     for name in (name for name in order(field.cluster.topology) if name in field.touched):
         seen = state(field, name)
         container = field.container(name)
-        if seen["Paused"]:
-            engine.docker("unpause", container)
-        elif not seen["Running"]:
-            engine.docker("start", container)
+        if seen.status == "paused":
+            engine.containers.unpause(container)
+        elif not seen.running:
+            engine.containers.start(container)
         elif name in field.frozen:
             _thaw(container)
 
 
 def _thaw(container: str) -> None:
     if processes.init_is_stopped(container):
-        engine.docker("kill", "--signal=CONT", container)
-        engine.docker("restart", f"--time={STOP_SECONDS}", container, seconds=ENGINE_SECONDS)
+        engine.containers.kill(container, signal="CONT")
+        engine.containers.restart(container, grace=STOP_SECONDS)
     else:
         processes.thaw(container)

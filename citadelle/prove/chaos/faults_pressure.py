@@ -29,16 +29,16 @@ DROP TABLE public.citadelle_bulk;"""
 
 
 def _saturate(field: Field, containers: int = LOOPS, each: int = 1) -> None:
-    options = ("--detach", *confined.labels(field.cluster, chaos="loop"))
-    loop = Confined(field.image, options=options)
+    loop = Confined(field.image, labels=confined.labels(field.cluster, chaos="loop"))
     for _ in range(containers * (os.cpu_count() or 1)):
-        loop.run("timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait")
+        loop.spawn(
+            "timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait"
+        )
 
 
 def calm(field: Field) -> None:
     """End every busy loop."""
-    if found := engine.names("container", cluster=field.cluster.name, chaos="loop"):
-        engine.docker("rm", "--force", *found)
+    engine.containers.remove(*engine.names("container", cluster=field.cluster.name, chaos="loop"))
 
 
 def _stutter(field: Field) -> None:

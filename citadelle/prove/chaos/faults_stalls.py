@@ -35,7 +35,7 @@ LOCKS = "SELECT granted FROM pg_locks WHERE relation = to_regclass('public.citad
 
 def _in_background(field: Field, node: str, sql: str) -> None:
     argv = (*postgres.psql_argv(field.cluster.topology), f"--command={sql}")
-    engine.docker("exec", "--detach", field.container(node), *argv)
+    engine.spawn(field.container(node), *argv)
 
 
 def _block_wal(field: Field) -> None:

@@ -35,7 +35,7 @@ def _fill(field: Field) -> None:
 def free(field: Field) -> None:
     """Let PostgreSQL's processes write files of any size again, where they run."""
     for node in sorted(field.limited):
-        if containers.state(field, node)["Running"]:
+        if containers.state(field, node).running:
             processes.limit_files(field.container(node), None)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 
 from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
@@ -44,9 +45,8 @@ def each(container: str, pattern: str, *command: str, user: str = "", needed: bo
     Raises:
         CitadelleError: when it succeeded for none although one is needed.
     """
-    options = [f"--user={user}"] if user else []
     reached = "" if needed else "1"
-    engine.docker("exec", *options, container, "sh", "-c", EACH, "sh", pattern, reached, *command)
+    engine.execute(container, "sh", "-c", EACH, "sh", pattern, reached, *command, user=user)
 
 
 @contextmanager
@@ -60,10 +60,10 @@ def _may_end(container: str) -> Iterator[None]:
         wait_until(lambda: said if _life(container) == before else None, container, END_SECONDS)
 
 
-def _life(container: str) -> tuple[bool, str]:
+def _life(container: str) -> tuple[bool, datetime]:
     """Return whether the container runs, and since when."""
-    state = engine.inspect("container", container)[0]["State"]
-    return state["Running"], state["StartedAt"]
+    state = engine.containers.get(container)
+    return state.running, state.started
 
 
 def kill_postmaster(container: str) -> None:

@@ -142,8 +142,8 @@ def _undo(
 
 def _running(cluster: Cluster) -> set[str]:
     """Return the machines that have a namespace now."""
-    found = engine.inspect("container", *owned(cluster, "container"))
-    names = {c["Name"].lstrip("/") for c in found if c["State"]["Running"]}
+    found = engine.containers.find(*owned(cluster, "container"))
+    names = {c.name for c in found if c.running}
     return {
         node for node in cluster.topology.nodes if namespace.holder(cluster.topology, node) in names
     }

@@ -7,6 +7,8 @@ of the lab that fails must not cut a site. What it held is lost then, as on a li
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, namespace
@@ -31,7 +33,6 @@ OWNERS = (WAN, CHAOS)
 SUFFIX = "-line"
 # Python starts within a second; two slow cores start ten of them at once.
 READY_SECONDS = 60
-STOP_SECONDS = 60
 
 
 def name(topology: Topology, node: str) -> str:
@@ -39,19 +40,19 @@ def name(topology: Topology, node: str) -> str:
     return topology.container(f"{node}{SUFFIX}")
 
 
-def argv(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> list[str]:
-    """Return the command of the engine that starts a line."""
+def launch(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
+    """Start the container of a node's line; no packet goes through it yet."""
     image = images.name(cluster.topology, "wan")
     network = f"container:{namespace.holder(cluster.topology, node)}"
     # `docker exec` starts threads of its own in here, a dozen of them.
-    limits = ("--memory=256m", "--pids-limit=32")
-    return [
-        *("run", "--detach", f"--name={name(cluster.topology, node)}"),
-        *namespace.helper(image, network, *limits, *labels(cluster, line=owner)).bounds,
-        image,
-        *(f"{v:g}" for v in (link.latency_ms, link.jitter_ms, link.loss_percent)),
-        f"{link.rate_bits:.0f}",
-    ]
+    line = replace(
+        namespace.helper(image, network),
+        memory_mb=256,
+        processes=32,
+        labels=labels(cluster, line=owner),
+    )
+    values = (f"{v:g}" for v in (link.latency_ms, link.jitter_ms, link.loss_percent))
+    line.detach(name(cluster.topology, node), "", *values, f"{link.rate_bits:.0f}")
 
 
 def require(topology: Topology) -> None:
@@ -63,7 +64,7 @@ def require(topology: Topology) -> None:
 def start(cluster: Cluster, node: str, link: Link, rules: str, owner: str = WAN) -> None:
     """Start a machine's line; ``rules`` (nft) mark what it delays, once it is ready."""
     container = name(cluster.topology, node)
-    engine.docker(*argv(cluster, node, link, owner), seconds=STOP_SECONDS)
+    launch(cluster, node, link, owner)
 
     def unbound() -> str | None:
         return None if engine.execute(container, "cat", BOUND).strip() else "file non tenue"
@@ -80,14 +81,13 @@ def nodes(cluster: Cluster, owner: str = WAN) -> set[str]:
 
 def running(cluster: Cluster) -> set[str]:
     """Return the machines whose line runs."""
-    found = engine.inspect("container", *_all(cluster, WAN))
-    return {_node(cluster.topology, c["Name"].lstrip("/")) for c in found if c["State"]["Running"]}
+    found = engine.containers.find(*_all(cluster, WAN))
+    return {_node(cluster.topology, c.name) for c in found if c.running}
 
 
 def remove(cluster: Cluster, owner: str = WAN) -> None:
     """Remove every line of this owner, alive or dead."""
-    if found := _all(cluster, owner):
-        engine.docker("rm", "--force", *found, seconds=STOP_SECONDS)
+    engine.containers.remove(*_all(cluster, owner))
 
 
 def _node(topology: Topology, container: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.confined import Confined, Volume, labels
 from citadelle.deploy import images
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -45,16 +45,17 @@ def variables(address: str) -> dict[str, str]:
 def listening(cluster: Cluster) -> Iterator[None]:
     """Receive alerts for as long as the body runs."""
     s = cluster.settings
-    options = ["--detach", f"--name={_name(cluster)}", *labels(cluster)]
-    options += [f"--volume={cluster.name}_conf-{TOOLS}:/etc/citadelle:ro"]
+    files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
     image = images.name(cluster.topology, TOOLS)
-    house = Confined(image, network="host", user=0, rights=RIGHTS, options=options)
+    house = Confined(
+        image, "host", 0, RIGHTS, name=_name(cluster), labels=labels(cluster), mounts=[files]
+    )
     ports = (str(s.alert_mail_port), str(s.alert_webhook_port))
-    house.run("/usr/bin/python3", "-uc", SCRIPT.read_text(), s.alert_mail_address, *ports)
+    house.spawn("/usr/bin/python3", "-uc", SCRIPT.read_text(), s.alert_mail_address, *ports)
     try:
         yield
     finally:
-        engine.docker("rm", "--force", _name(cluster))
+        engine.containers.remove(_name(cluster))
 
 
 def received(cluster: Cluster) -> str:

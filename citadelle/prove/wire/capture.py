@@ -12,7 +12,6 @@ import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
@@ -83,25 +82,29 @@ def capturing(cluster: Cluster, directory: Path, last_words: bytes) -> Iterator[
 
 def bridge(topology: Topology, network: str) -> str:
     """Return the machine's interface that carries a network."""
-    (found,) = engine.inspect("network", f"{topology.settings.cluster_name}_{network}")
-    options: dict[str, Any] = found["Options"] or {}
-    named = options.get("com.docker.network.bridge.name")
-    # The engine's own name for a bridge: the first twelve letters of the network's identifier.
-    return str(named or f"br-{found['Id'][:12]}")
+    return engine.networks.get(f"{topology.settings.cluster_name}_{network}").bridge
 
 
 def _open(cluster: Cluster, network: str, directory: Path) -> Tap:
     name = cluster.topology.container(f"capture-{network}")
-    # The packets leave by standard output: not also by the engine's log.
-    options = [f"--name={name}", "--log-driver=none", "--memory=256m", "--pids-limit=8"]
-    options += labels(cluster)
     image = images.name(cluster.topology, "tools")
-    listener = Confined(image, "host", user=0, rights=["NET_RAW"], options=options)
+    listener = Confined(
+        image,
+        "host",
+        user=0,
+        rights=["NET_RAW"],
+        name=name,
+        memory_mb=256,
+        processes=8,
+        labels=labels(cluster),
+        logged=False,  # the packets leave by standard output
+    )
     tcpdump = ["tcpdump", "-i", bridge(cluster.topology, network), "-w", "-", "-U", "-s", "0"]
     tcpdump += ["-B", str(BUFFER_KIB), "-c", str(MAX_PACKETS), "-Z", "root"]
-    argv = listener.argv("timeout", "--signal=INT", str(MAX_SECONDS), *tcpdump)
+    argv = listener.command("timeout", "--signal=INT", str(MAX_SECONDS), *tcpdump)
     packets, messages = directory / f"{network}.pcap", directory / f"{network}.log"
-    process = engine.background(argv, packets, messages)
+    with packets.open("wb") as out, messages.open("wb") as errors:
+        process = subprocess.Popen(argv, stdout=out, stderr=errors)
     return Tap(network, name, process, packets, messages)
 
 
@@ -123,12 +126,12 @@ def _wait_for(tap: Tap, words: bytes) -> None:
 
 def _close(tap: Tap) -> None:
     if tap.process.poll() is None:
-        engine.docker("kill", "--signal=INT", tap.container)
+        engine.containers.kill(tap.container, signal="INT")
     try:
         tap.process.wait(STOP_SECONDS)
     except subprocess.TimeoutExpired:
         tap.process.kill()
-        engine.docker("rm", "--force", tap.container)
+        engine.containers.remove(tap.container)
         raise CitadelleError(
             f"La capture de « {tap.network} » ne s'arrête pas : {_said(tap)}"
         ) from None

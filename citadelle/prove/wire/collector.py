@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.confined import Confined, Tmpfs, Volume, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.roles import TOOLS, UID, Role
@@ -25,15 +25,19 @@ RECEIVED_SECONDS = 60.0
 @contextlib.contextmanager
 def listening(cluster: Cluster) -> Iterator[None]:
     """Receive what the nodes send, for as long as the body runs."""
-    options = ["--detach", f"--name={_name(cluster)}", *labels(cluster)]
-    options += [f"--volume={cluster.name}_conf-{TOOLS}:/etc/citadelle:ro"]
-    options += [f"--tmpfs={LOG}:mode=0700,uid={UID[Role.TOOLS]}"]
-    house = Confined(images.name(cluster.topology, TOOLS), network="host", options=options)
-    house.run("rsyslogd", "-n", "-i", "NONE", "-f", CONFIGURATION)
+    files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
+    house = Confined(
+        images.name(cluster.topology, TOOLS),
+        network="host",
+        name=_name(cluster),
+        labels=labels(cluster),
+        mounts=[files, Tmpfs(LOG, UID[Role.TOOLS])],
+    )
+    house.spawn("rsyslogd", "-n", "-i", "NONE", "-f", CONFIGURATION)
     try:
         yield
     finally:
-        engine.docker("rm", "--force", _name(cluster))
+        engine.containers.remove(_name(cluster))
 
 
 def received(cluster: Cluster) -> str:

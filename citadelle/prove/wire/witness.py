@@ -47,19 +47,17 @@ def speak(cluster: Cluster, canary: bytes) -> None:
 def _listening(cluster: Cluster) -> Iterator[dict[str, str]]:
     """Yield the address of the witness on each network."""
     name = cluster.topology.container("temoin")
-    options = ["--detach", f"--name={name}", *labels(cluster)]
     image = images.name(cluster.topology, "tools")
-    listener = Confined(image, f"{cluster.name}_{NETWORKS[0]}", options=options)
+    listener = Confined(image, f"{cluster.name}_{NETWORKS[0]}", name=name, labels=labels(cluster))
     # Answers what it hears: both directions carry the canary.
-    listener.run("socat", f"TCP-LISTEN:{port(cluster.topology)},fork,reuseaddr", "EXEC:cat")
+    listener.spawn("socat", f"TCP-LISTEN:{port(cluster.topology)},fork,reuseaddr", "EXEC:cat")
     try:
         for network in NETWORKS[1:]:
-            engine.docker("network", "connect", f"{cluster.name}_{network}", name)
-        (found,) = engine.inspect("container", name)
-        attached = found["NetworkSettings"]["Networks"]
-        yield {network: attached[f"{cluster.name}_{network}"]["IPAddress"] for network in NETWORKS}
+            engine.networks.connect(f"{cluster.name}_{network}", name)
+        attached = engine.containers.get(name).addresses
+        yield {network: attached[f"{cluster.name}_{network}"] for network in NETWORKS}
     finally:
-        engine.docker("rm", "--force", name)
+        engine.containers.remove(name)
 
 
 def _say(address: str, number: int, words: bytes) -> None:

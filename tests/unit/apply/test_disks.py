@@ -76,6 +76,6 @@ def test_images_without_python_are_upgraded_first(ready, monkeypatch):
             raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
         return {("image", "ls"): "0123456789ab", ("volume", "ls"): ""}[argv[:2]]
 
-    monkeypatch.setattr(engine, "docker", docker)
+    monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
         disks.check(factory.cluster(ready.home, **DISKS))

@@ -49,7 +49,7 @@ class Engine:
         return [TOPOLOGY.container(name) for name in self.states]
 
     def inspect(self, _kind: str, *names: str) -> list[dict[str, Any]]:
-        """As engine.inspect."""
+        """As engine.api.inspect."""
         return [{"Name": f"/{n}", **self.states[TOPOLOGY.short(n)]} for n in names]
 
     def execute(self, _container: str, *_check: str, seconds: float) -> str:
@@ -57,7 +57,7 @@ class Engine:
         raise CitadelleError(f"pas en {seconds} s")
 
     def docker(self, order: str, container: str) -> str:
-        """As engine.docker."""
+        """As engine.cli.docker."""
         name = TOPOLOGY.short(container)
         assert order == "start"
         if name in self.broken:

@@ -174,7 +174,7 @@ def test_only_unused_images_of_this_cluster_go(
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(bundled, "before", lambda old: [f"bundle de {one}" for one in old])
     monkeypatch.setattr(engine, "names", lambda *_, **__: own)
-    monkeypatch.setattr(engine, "docker", docker)
+    monkeypatch.setattr(engine.cli, "docker", docker)
     removed = update.remove_old(ready)
 
     assert removed == ["citadelle/etcd:vieux", "bundle de citadelle/etcd:vieux"]
@@ -192,6 +192,6 @@ def test_image_of_the_keeper_stays(
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(bundled, "before", lambda _: [])
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
-    monkeypatch.setattr(engine, "docker", lambda word, *_, **__: said[word])
+    monkeypatch.setattr(engine.cli, "docker", lambda word, *_, **__: said[word])
 
     assert [*map(images.tag_of, update.remove_old(ready))] == gone.split()

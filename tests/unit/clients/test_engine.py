@@ -47,17 +47,19 @@ def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_here() -> None:
     """As ever, for names that are just names."""
-    assert engine.docker("restart", "c-pg1", Located("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
+    assert engine.cli.docker("restart", "c-pg1", Located("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
 
 
 def test_elsewhere() -> None:
     """Where the container is."""
-    assert engine.docker("restart", "-t", "5", PG1) == "--host=unix:///s/srv1 restart -t 5 c-pg1\n"
+    assert (
+        engine.cli.docker("restart", "-t", "5", PG1) == "--host=unix:///s/srv1 restart -t 5 c-pg1\n"
+    )
 
 
 def test_several() -> None:
     """Each engine hears of its own."""
-    assert engine.docker("stop", PG2, PG1, HA2).splitlines() == [
+    assert engine.cli.docker("stop", PG2, PG1, HA2).splitlines() == [
         "--host=unix:///s/srv2 stop c-pg2 c-haproxy2",
         "--host=unix:///s/srv1 stop c-pg1",
     ]
@@ -66,14 +68,14 @@ def test_several() -> None:
 def test_several_are_no_single_command() -> None:
     """A terminal is on one machine."""
     with pytest.raises(CitadelleError, match="une machine à la fois, pas srv1, srv2"):
-        engine.command("logs", PG1, PG2)
+        engine.cli.command("logs", PG1, PG2)
 
 
 def test_inspect_keeps_the_order() -> None:
     """Callers match names with what they get."""
     names = [PG2, "c-tools", PG1, HA2]
 
-    assert [row["Name"] for row in engine.inspect("container", *names)] == names
+    assert [row["Name"] for row in engine.api.inspect("container", *names)] == names
 
 
 def test_names_know_their_machine() -> None:
@@ -93,6 +95,6 @@ def test_interruption_lets_docker_end_what_it_began(tmp_path: Path) -> None:
     """Killed, it would leave compose behind, that goes on beside the next command."""
     (tmp_path / "docker").write_text(COMPOSE)
     with pytest.raises(KeyboardInterrupt):
-        engine.docker("compose", "up")
+        engine.cli.docker("compose", "up")
 
     assert (tmp_path / "fini").exists()

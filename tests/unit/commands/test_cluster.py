@@ -67,7 +67,7 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
         return ""
 
     monkeypatch.setattr(engine, "names", lambda kind, **_: there[kind])
-    monkeypatch.setattr(engine, "docker", docker)
+    monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(
         removal.NetworksLeftError, match=r"3 objets supprimés ; restent : pg \(docker"
     ):
@@ -87,7 +87,7 @@ def test_arguments_are_parted_as_by_a_shell() -> None:
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     """What the engine is asked to do."""
     found: list[tuple[str, ...]] = []
-    monkeypatch.setattr(engine, "docker", lambda *argv, **_: found.append(argv))
+    monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: found.append(argv))
     monkeypatch.setattr(lifecycle, "wait_healthy", lambda *_: None)
     return found
 

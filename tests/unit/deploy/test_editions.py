@@ -101,7 +101,7 @@ def test_new_images_are_in_force_at_the_end(
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", lambda *_: set())
-    monkeypatch.setattr(engine, "docker", lambda *argv, **_: built.append(" ".join(argv)))
+    monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv)))
     image_build.renew(ready, Steps())
     new = edition.read_text()
 
@@ -126,7 +126,7 @@ def test_failed_build_changes_nothing(
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", lambda *_: set())
-    monkeypatch.setattr(engine, "docker", docker)
+    monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="miroir"):
         image_build.renew(ready, Steps())
 
@@ -138,9 +138,9 @@ def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that ours were made from; not what the last bundle has brought again."""
     kept, gone = images.shipped("pod", LATER), images.shipped("pod", EARLIER)
     labelled = [{"Config": {"Labels": {"fr.citadelle.bundle": "sha256:1"}}}]
-    monkeypatch.setattr(engine, "inspect", lambda *_: labelled)
+    monkeypatch.setattr(engine.api, "inspect", lambda *_: labelled)
     listing = f"{kept} sha256:1\n{gone} sha256:1\nautre:1 sha256:2\n"
-    monkeypatch.setattr(engine, "docker", lambda *_: listing)
+    monkeypatch.setattr(engine.cli, "docker", lambda *_: listing)
     bundled.CARRIED.write_text(json.dumps({kept: "sha256:1"}))
 
     assert bundled.before(["citadelle/pod:vieux"]) == [gone]

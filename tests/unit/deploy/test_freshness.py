@@ -33,7 +33,7 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
             raise CitadelleError("No such image")
         return layers[argv[-1]]
 
-    monkeypatch.setattr(engine, "docker", docker)
+    monkeypatch.setattr(engine.cli, "docker", docker)
     freshness._made.cache_clear()
     (tmp_path / "build").mkdir()
     return Home(tmp_path)
@@ -77,7 +77,7 @@ def test_remembered_images_are_not_asked_again(home, monkeypatch):
     freshness.remember(home, {"ancienne", "effacée"})
     freshness._made.cache_clear()
     asked = []
-    monkeypatch.setattr(engine, "docker", lambda *argv: asked.append(argv[-1]) or RECENT)
+    monkeypatch.setattr(engine.cli, "docker", lambda *argv: asked.append(argv[-1]) or RECENT)
 
     assert freshness.as_of(home, {"ancienne", "effacée"}) == date(2026, 11, 3)
     assert asked == ["effacée"]

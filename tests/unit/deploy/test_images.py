@@ -83,7 +83,9 @@ def test_base_that_is_not_pinned_is_told(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """With the line that pins it; an image of this machine alone has none."""
-    monkeypatch.setattr(engine, "inspect", lambda *_: [{"Id": "sha256:1", "RepoDigests": digests}])
+    monkeypatch.setattr(
+        engine.api, "inspect", lambda *_: [{"Id": "sha256:1", "RepoDigests": digests}]
+    )
     assert debian.base_image(factory.topology(BASE_IMAGE=name).settings) == name
 
     assert (f"BASE_IMAGE={DIGEST}" in capsys.readouterr().out) is told
@@ -99,8 +101,10 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         told.extend(word for word in argv if word.startswith("--tag="))
         return image if argv[:2] == ("image", "ls") else ""
 
-    monkeypatch.setattr(engine, "docker", docker)
-    monkeypatch.setattr(engine, "inspect", lambda _, *names: [{"Id": "sha256:1"} for _ in names])
+    monkeypatch.setattr(engine.cli, "docker", docker)
+    monkeypatch.setattr(
+        engine.api, "inspect", lambda _, *names: [{"Id": "sha256:1"} for _ in names]
+    )
     monkeypatch.setattr(image_build, "_labels", lambda *_: {})
     monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
     return told

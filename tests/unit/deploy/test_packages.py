@@ -52,7 +52,7 @@ base-files:
 
 def test_image_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """Debian's packages and Python's projects, each with its version."""
-    monkeypatch.setattr(engine, "docker", lambda *_, **__: LISTING)
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: LISTING)
 
     assert packages.installed("essai") == [
         HAPROXY,
@@ -63,7 +63,7 @@ def test_image_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """What the security archive has is named so; what has not changed is not named."""
-    monkeypatch.setattr(engine, "docker", lambda *_, **__: POLICY)
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: POLICY)
 
     assert packages.newer("essai", [HAPROXY]) == {
         Newer("haproxy", "3.0.11-1+deb13u4", "3.0.11-1+deb13u5", security=True),
@@ -74,7 +74,7 @@ def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_two_versions_are_both_asked_about(monkeypatch: pytest.MonkeyPatch) -> None:
     """Images of two days: dpkg's database has one version of a package, so there are two."""
     given = io.BytesIO()
-    monkeypatch.setattr(engine, "docker", lambda *_, stdin, **__: str(given.write(stdin)))
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, stdin, **__: str(given.write(stdin)))
     other = Package("deb", "haproxy", "3.0.11-1+deb13u5", "amd64", "haproxy")
     packages.newer("essai", [HAPROXY, OPENSSL, other, HAPROXY])
 
@@ -92,15 +92,15 @@ def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
     def silent(*_: object, **__: object) -> str:
         raise CitadelleError("Temporary failure resolving")
 
-    monkeypatch.setattr(engine, "docker", silent)
+    monkeypatch.setattr(engine.cli, "docker", silent)
     with pytest.raises(CitadelleError, match="n'ont pas répondu"):
         packages.newer("essai", [HAPROXY])
 
 
 def test_record_names_image_and_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Enough to say later what a container ran, when its image is gone."""
-    monkeypatch.setattr(engine, "docker", lambda *_, **__: LISTING)
-    monkeypatch.setattr(engine, "inspect", lambda *_: [{"Id": "sha256:abc"}])
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: LISTING)
+    monkeypatch.setattr(engine.api, "inspect", lambda *_: [{"Id": "sha256:abc"}])
     packages.record(
         tmp_path / "paquets" / "etiquette.tsv", {"haproxy": "citadelle/haproxy:etiquette"}
     )

@@ -28,7 +28,7 @@ def test_new_workstation_takes_those_that_run(
 ) -> None:
     """Its own files are newer: their images are nowhere yet."""
     monkeypatch.setattr(engine, "names", lambda *_, **__: ["citadelle-pg1-net"])
-    monkeypatch.setattr(engine, "inspect", lambda *_: [RUNNING])
+    monkeypatch.setattr(engine.api, "inspect", lambda *_: [RUNNING])
 
     assert compose.image(cluster, "log") == "citadelle/log:ancien"
 

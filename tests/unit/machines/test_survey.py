@@ -33,7 +33,7 @@ def facts(**changes: list[str]) -> Survey:
 
 def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
     """At this machine, by what every distribution has."""
-    monkeypatch.setattr(engine, "docker", lambda *_, **__: '{"ServerVersion": "29.0"}')
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: '{"ServerVersion": "29.0"}')
     with socket.create_server(("127.0.0.1", 0)) as server:
         seen = survey.look(HERE)
         assert server.getsockname()[1] in seen.ports

@@ -153,7 +153,7 @@ def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) 
         return _stream([json.dumps(line).encode() for line in lines])
 
     monkeypatch.setattr(streams, "command", command)
-    monkeypatch.setattr(engine, "command", lambda *argv: list(argv))
+    monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
     found = trace.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC))
 
     assert [a.text for a in found] == ["pg11", "pg21", "pg31", "pg12", "pg22", "pg32"]

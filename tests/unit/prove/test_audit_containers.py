@@ -255,7 +255,7 @@ def test_base_of_the_images(
         labels = [{"fr.citadelle.base": base} if base else None for base in bases * len(names)]
         return [{"Config": {"Labels": one}} for one in labels[: len(names)]]
 
-    monkeypatch.setattr(engine, "inspect", inspect)
+    monkeypatch.setattr(engine.api, "inspect", inspect)
 
     assert containers._bases(factory.CLUSTER).ok is conforming
 

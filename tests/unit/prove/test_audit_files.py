@@ -221,7 +221,7 @@ def test_reader_sees_volumes_and_nothing_else(
     monkeypatch.setattr(
         "citadelle.clients.engine.names", lambda *_argv, **_labels: ["citadelle_conf-pg1"]
     )
-    monkeypatch.setattr(engine, "command", lambda *argv: list(argv))
+    monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
     argv = files._reader(fresh(ready), [VOLUME], "tar", "-c")
     hard = {"--network=none", "--read-only", "--cap-drop=ALL", "--cap-add=DAC_READ_SEARCH"}
     mounts = [word for word in argv if word.startswith(("--mount", "--volume"))]

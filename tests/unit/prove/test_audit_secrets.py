@@ -29,7 +29,7 @@ def cluster(ready: Cluster) -> Cluster:
 def printing(monkeypatch: pytest.MonkeyPatch, path: Path, content: bytes) -> None:
     """Let every docker command that is streamed print this."""
     path.write_bytes(content)
-    monkeypatch.setattr(engine, "command", lambda *_: ["cat", str(path)])
+    monkeypatch.setattr(engine.cli, "command", lambda *_: ["cat", str(path)])
 
 
 @pytest.mark.parametrize("leak", [VALUE, base64.b64encode(VALUE)], ids=["raw", "base64"])
@@ -64,7 +64,7 @@ def test_secret_in_a_description_turns_red(
 ) -> None:
     """A variable of a container, as `docker inspect` shows it to all."""
     described = '[{"Config": {"Env": ["PGPASSWORD=' + VALUE.decode() + '"]}}]'
-    monkeypatch.setattr("citadelle.clients.engine.docker", lambda *_argv: described)
+    monkeypatch.setattr("citadelle.clients.engine.cli.docker", lambda *_argv: described)
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: ["objet"])
     assert f"{NAME} trouvé dans docker container inspect" in secrets._descriptions(cluster).seen
 
@@ -72,7 +72,7 @@ def test_secret_in_a_description_turns_red(
 def test_secret_in_a_process_turns_red(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
     """A command line is read by every account of the machine."""
     shown = "PID CMD\n1 psql password=" + VALUE.decode() + "\n=== lu /proc/1/environ\n"
-    monkeypatch.setattr("citadelle.clients.engine.docker", lambda *_argv: shown)
+    monkeypatch.setattr("citadelle.clients.engine.cli.docker", lambda *_argv: shown)
     assert f"{NAME} trouvé dans /proc de " in secrets._processes(cluster).seen
 
 
@@ -81,7 +81,7 @@ def test_hidden_first_process_is_not_clean(
 ) -> None:
     """An environment that was not read is not declared free of secrets."""
     monkeypatch.setattr(
-        "citadelle.clients.engine.docker", lambda *_argv: "=== caché /proc/1/environ\n"
+        "citadelle.clients.engine.cli.docker", lambda *_argv: "=== caché /proc/1/environ\n"
     )
     with pytest.raises(CitadelleError, match="processus 1 illisible"):
         secrets._processes(cluster)

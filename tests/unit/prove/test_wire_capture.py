@@ -69,7 +69,7 @@ def run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[[Taps], dic
     def capture_nothing(taps: Taps) -> dict[str, Path]:
         monkeypatch.setattr(progress, "POLL_SECONDS", 0.001)
         monkeypatch.setattr(capture, "_open", taps.open)
-        monkeypatch.setattr(engine, "docker", taps.docker)
+        monkeypatch.setattr(engine.cli, "docker", taps.docker)
         with capturing(factory.cluster(Home(tmp_path)), tmp_path, LAST) as found:
             return found
 

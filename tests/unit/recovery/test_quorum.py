@@ -111,6 +111,6 @@ def _engine(
         commands.append(argv)
         return "\n".join(map(json.dumps, answers)) if argv[0] == "run" else ""
 
-    monkeypatch.setattr(engine, "docker", docker)
-    monkeypatch.setattr(engine, "inspect", lambda *_names: [{"Image": "sha256:image"}])
+    monkeypatch.setattr(engine.cli, "docker", docker)
+    monkeypatch.setattr(engine.api, "inspect", lambda *_names: [{"Image": "sha256:image"}])
     return commands

@@ -34,7 +34,12 @@ def client_options(argv: Sequence[str]) -> tuple[str, ...]:
     """Return the client's options that keep its proxies out of what a command creates."""
     if argv[0] not in ("run", "create", "compose") or DOWNLOADS in argv:
         return ()
-    return _without(Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker").absolute())
+    return _without(client_folder())
+
+
+def client_folder() -> Path:
+    """Return where the Docker client has its configuration."""
+    return Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker").absolute()
 
 
 @cache

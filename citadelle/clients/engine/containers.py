@@ -1,0 +1,216 @@
+"""Containers: their state, and what starts, stops and removes them. No name, nothing to do."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.engine import api, cli, hosts, images, podman
+from citadelle.model.located import HERE, Located, Machine
+
+NEVER = datetime.min.replace(tzinfo=UTC)
+# A stop's own delay comes on top.
+SECONDS = 300.0
+
+
+class Port(NamedTuple):
+    """A container's port (``5432/tcp``), and where the machine publishes it."""
+
+    inner: str
+    address: str
+    number: str
+
+
+@dataclass(frozen=True)
+class Container:
+    """What an engine says of one; ``status`` is Docker's word, ``labels`` are ours.
+
+    ``service`` is its name in the Compose file, and ``lasting`` false for a one-off of it.
+    ``joined`` is the container whose network it lives in; ``volumes`` are by mount point.
+    """
+
+    name: str
+    id: str = ""
+    image: str = ""
+    image_id: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    service: str = ""
+    lasting: bool = False
+    status: str = "running"
+    created: datetime = NEVER
+    started: datetime = NEVER
+    finished: datetime = NEVER
+    pid: int = 0
+    exit_code: int = 0
+    error: str = ""
+    oom_killed: bool = False
+    health: str = "healthy"
+    health_check: tuple[str, ...] = ()
+    restart_policy: str = "unless-stopped"
+    joined: str = ""
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    ports: tuple[Port, ...] = ()
+    volumes: Mapping[str, str] = field(default_factory=dict)
+    selinux_level: str = ""
+
+    @property
+    def running(self) -> bool:
+        """Whether it has processes, even paused, or is about to have some again."""
+        return self.status in ("running", "paused", "restarting")
+
+
+def parse(found: api.Json, machine: Machine = HERE) -> Container:
+    """Return what `inspect`'s JSON says."""
+    state, config, host = found["State"], found["Config"], found["HostConfig"]
+    labels, network = config["Labels"] or {}, found["NetworkSettings"]
+    mode, _, holder = host["NetworkMode"].partition(":")
+    form, *test = (config.get("Healthcheck") or {}).get("Test") or ["NONE"]
+    return Container(
+        name=Located(found["Name"].lstrip("/"), machine),
+        id=found["Id"],
+        image=Located(images.short(config["Image"]), machine),
+        image_id=Located(found["Image"], machine),
+        labels=api.own_labels(labels),
+        service=labels.get("com.docker.compose.service", ""),
+        lasting=labels.get("com.docker.compose.oneoff") == "False",
+        status=podman.STATES.get(state["Status"], state["Status"]),
+        created=datetime.fromisoformat(found["Created"]),
+        started=datetime.fromisoformat(state["StartedAt"]),
+        finished=datetime.fromisoformat(state["FinishedAt"]),
+        pid=state["Pid"],
+        exit_code=state["ExitCode"],
+        error="" if state["Error"].endswith(podman.NO_FAILURE) else state["Error"],
+        oom_killed=state["OOMKilled"],
+        health=((state.get("Health") or {}).get("Status") or "starting") if test else "healthy",
+        health_check=("sh", "-c", *test) if form == "CMD-SHELL" else (*test,),
+        restart_policy=host["RestartPolicy"]["Name"] or "no",
+        joined=holder if mode == "container" else "",
+        addresses={name: one["IPAddress"] for name, one in (network["Networks"] or {}).items()},
+        ports=ports(network["Ports"]),
+        volumes={m["Destination"]: m["Name"] for m in found["Mounts"] if m["Type"] == "volume"},
+        selinux_level=found["ProcessLabel"].split(":", 3)[-1],
+    )
+
+
+def ports(bindings: api.Json | None) -> tuple[Port, ...]:
+    """Return those of a port map of the API."""
+    rows = ((inner, one) for inner, some in (bindings or {}).items() for one in some or ())
+    return tuple(Port(inner, one["HostIp"], one["HostPort"]) for inner, one in rows)
+
+
+def named(rows: Iterable[api.Json], machine: Machine) -> list[Located]:
+    """Return the names in a list of the API; one that is being removed may have lost its own."""
+    return [
+        Located(min(row["Names"], key=len).lstrip("/"), machine) for row in rows if row["Names"]
+    ]
+
+
+def get(name: str) -> Container:
+    """Return a container that must exist."""
+    return parse(api.inspect("container", name)[0], hosts.where(name))
+
+
+def find(*names: str) -> list[Container]:
+    """Return those that exist."""
+    found = zip(names, api.inspect("container", *names, missing_ok=True), strict=True)
+    return [parse(one, hosts.where(name)) for name, one in found if one]
+
+
+def everything(machine: Machine = HERE) -> list[Container]:
+    """Return all those of a machine, ours or not."""
+    return find(*named(api.listed("container", machine, {}), machine))
+
+
+def using(volume: str) -> list[str]:
+    """Return the names of those that mount a volume, running or not."""
+    machine = hosts.where(volume)
+    return [*named(api.listed("container", machine, {}, volume=[volume]), machine)]
+
+
+def _order(names: Iterable[str], *argv: str, seconds: float = SECONDS) -> None:
+    if names := [*names]:
+        cli.docker(*argv, *names, seconds=seconds)
+
+
+def start(*names: str) -> None:
+    """Start those that do not run, in this order."""
+    _order(names, "start")
+
+
+def stop(*names: str, grace: int = 0) -> None:
+    """Stop them; killed after ``grace`` seconds, by default those of their definition."""
+    _order(names, "stop", *cli.options(time=grace), seconds=SECONDS + grace)
+
+
+def restart(*names: str, grace: int = 0) -> None:
+    """Stop and start each in turn."""
+    _order(names, "restart", *cli.options(time=grace), seconds=SECONDS + grace * len(names))
+
+
+def kill(*names: str, signal: str = "") -> None:
+    """Send SIGKILL, or another signal, to their first process."""
+    _order(names, "kill", *cli.options(signal=signal))
+
+
+def pause(*names: str) -> None:
+    """Freeze their processes."""
+    _order(names, "pause")
+
+
+def unpause(*names: str) -> None:
+    """Let them run again."""
+    _order(names, "unpause")
+
+
+def set_restart_policy(policy: str, *names: str) -> None:
+    """Say whether the engine may start them again by itself."""
+    _order(names, "update", f"--restart={policy}")
+
+
+def remove(*names: str) -> None:
+    """Kill and remove those that exist, with their anonymous volumes."""
+    order = ("rm", "--force", "--volumes")
+    on_podman = [name for name in names if hosts.is_podman(hosts.where(name))]
+    _order((name for name in names if not hosts.is_podman(hosts.where(name))), *order)
+    # Podman would wait for a clean stop, and keeps a container whose network another has joined.
+    found = find(*on_podman)
+    for batch in ([one for one in found if one.joined], [one for one in found if not one.joined]):
+        with suppress(CitadelleError):  # it has just ended, or removing it says what is wrong
+            kill(*(one.name for one in batch if one.running))
+        _order((one.name for one in batch), *order)
+
+
+def processes(name: str) -> str:
+    """Return the command lines of its processes, one a line."""
+    rows = api.call(hosts.where(name), f"/containers/{name}/top")["Processes"]
+    return "\n".join(" ".join(row) for row in rows or ())
+
+
+def log_command(name: str, since: str = "", lines: int = 0, *, follow: bool = False) -> list[str]:
+    """Return a command line that prints its log, possibly since a moment or for a duration."""
+    return cli.command("logs", *cli.options(since=since, tail=lines, follow=follow), name)
+
+
+def logs(container: str, since: str = "", lines: int = 0) -> str:
+    """Return a container's log, both of its streams, possibly since a moment (RFC 3339)."""
+    try:
+        result = subprocess.run(
+            log_command(container, since, lines),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=cli.PATIENCE_SECONDS,
+            check=False,  # checked below, with what it said
+        )
+    except subprocess.TimeoutExpired:
+        raise CitadelleError(
+            f"docker logs {container} ne finit pas : voir « docker ps »."
+        ) from None
+    said = result.stdout.decode(errors="replace")
+    if result.returncode:
+        raise CitadelleError(f"docker logs {container} a échoué : {said.strip()}")
+    return said

@@ -1,0 +1,84 @@
+"""Bridge networks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from citadelle.clients.engine import api, cli, hosts, podman
+from citadelle.model.located import HERE, Located, Machine
+
+
+@dataclass(frozen=True)
+class Network:
+    """``labels`` are ours; ``members`` are the running containers on it.
+
+    From a ``closed`` one, published ports answer and no connection leaves. Podman leaves that to
+    the table of scripts/server/citadelle-reseau: ``needs_filter``.
+    """
+
+    name: str
+    labels: Mapping[str, str] = field(default_factory=dict)
+    driver: str = "bridge"
+    bridge: str = ""
+    subnets: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
+    internal: bool = False
+    closed: bool = False
+    needs_filter: bool = False
+    ipv6: bool = False
+    attachable: bool = False
+
+
+def parse(row: api.Json, machine: Machine = HERE) -> Network:
+    """Return what `inspect`'s JSON says."""
+    options = row["Options"] or {}
+    bridge = options.get(podman.BRIDGE) or f"br-{row['Id'][:12]}"
+    closed = options.get(podman.MASQUERADE) == "false"
+    if on_podman := hosts.is_podman(machine):
+        bridge = api.call(machine, f"{api.LIBPOD}/networks/{row['Id']}/json").get(
+            "network_interface", ""
+        )
+        closed = bridge.startswith(podman.CLOSED)
+    return Network(
+        name=Located(row["Name"], machine),
+        labels=api.own_labels(row["Labels"]),
+        driver=row["Driver"],
+        bridge=bridge,
+        subnets=tuple(one["Subnet"] for one in row["IPAM"]["Config"] or () if "Subnet" in one),
+        members=tuple(one["Name"] for one in (row.get("Containers") or {}).values()),
+        internal=row["Internal"],
+        closed=closed,
+        needs_filter=on_podman,
+        ipv6=row["EnableIPv6"],
+        attachable=row["Attachable"] or row["Ingress"],
+    )
+
+
+def get(name: str) -> Network:
+    """Return a network that must exist."""
+    return parse(api.inspect("network", name)[0], hosts.where(name))
+
+
+def everything(machine: Machine = HERE) -> list[Network]:
+    """Return all those of a machine, ours or not, without their members."""
+    return [parse(row, machine) for row in api.listed("network", machine, {})]
+
+
+def create_closed(name: str, labels: Mapping[str, str]) -> None:
+    """Make a network from which no connection leaves."""
+    options = {podman.MASQUERADE: "false"}
+    if hosts.is_podman(hosts.where(name)):
+        options = podman.bridge(name, podman.CLOSED)
+    cli.docker("network", "create", *cli.options(opt=options), *cli.labels(labels), name)
+
+
+def connect(network: str, container: str) -> None:
+    """Put a container on one more network."""
+    cli.docker("network", "connect", network, container)
+
+
+def remove(*names: str) -> None:
+    """Remove networks that nobody is on."""
+    if names:
+        cli.docker("network", "rm", *names)

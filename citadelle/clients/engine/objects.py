@@ -1,0 +1,40 @@
+"""What is the same for each kind of object: container, volume, network or image."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from itertools import chain
+
+from citadelle.clients.engine import api, containers, hosts, images, networks, volumes
+from citadelle.model.located import HERE, Located, Machine
+
+
+def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None) -> list[str]:
+    """Return the names of the objects of a kind that carry all labels (None: any value), sorted."""
+
+    def listed(machine: Machine) -> set[Located]:
+        rows = api.listed(kind, machine, labels)
+        if kind == "image":
+            return {Located(name, machine) for row in rows for name in images.tags(row, machine)}
+        if kind == "container":
+            return {*containers.named(rows, machine)}
+        return {Located(row["Name"], machine) for row in rows}
+
+    return sorted(chain.from_iterable(hosts.each(machines, listed).values()))
+
+
+def labels_of(kind: str, name: str) -> dict[str, str]:
+    """Return our labels of an object."""
+    (found,) = api.inspect(kind, name)
+    return api.own_labels(found.get("Config", found).get("Labels"))
+
+
+def described(kind: str, *names: str) -> str:
+    """Return all that the engines say of some objects, as a text to search."""
+    return json.dumps(api.inspect(kind, *names), ensure_ascii=False)
+
+
+def remove(kind: str, *names: str) -> None:
+    """Remove containers, even running; or volumes or networks that none uses."""
+    {"container": containers, "volume": volumes, "network": networks}[kind].remove(*names)

@@ -1,0 +1,111 @@
+"""Programs run in a container that is already running."""
+
+from __future__ import annotations
+
+import socket
+import struct
+import subprocess
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from urllib.parse import quote
+
+from citadelle.clients.engine import api, cli, hosts
+from citadelle.model.located import Machine
+
+# Before each piece of output: its stream, and its size (Engine API, « Stream format »).
+HEADER = struct.Struct(">BxxxI")
+STDOUT = 1
+# The exit code may be recorded a moment after the output ends.
+POLL_SECONDS = 0.01
+
+
+def execute(
+    container: str, *argv: str, stdin: bytes | None = None, seconds: float = 60, user: str = ""
+) -> str:
+    """Run a command inside a container and return its standard output.
+
+    Raises:
+        CitadelleError: when it fails, takes too long, or the engine is lost before its end.
+    """
+    machine, deadline = hosts.where(container), time.monotonic() + seconds
+    streams = {"AttachStdin": stdin is not None, "AttachStdout": True, "AttachStderr": True}
+    asked = {"Cmd": argv, "User": user, **streams}
+    path = (
+        f"/exec/{api.call(machine, f'/containers/{quote(container)}/exec', asked, seconds)['Id']}"
+    )
+    output, errors = bytearray(), bytearray()
+    with api.connection(machine, seconds) as link:
+        try:
+            for stream, piece in _pieces(link, path, stdin, deadline):
+                (output if stream == STDOUT else errors).extend(piece)
+            code = _exit_code(machine, path, deadline)
+        except TimeoutError:
+            raise cli.too_long("exec", seconds) from None
+    if code:
+        raise cli.failure(f"exec {container}", bytes(output + errors))
+    return output.decode(errors="replace")
+
+
+def _pieces(
+    link: socket.socket, path: str, stdin: bytes | None, deadline: float
+) -> Iterator[tuple[int, bytes]]:
+    with api.send(link, f"{path}/start", {}, Connection="Upgrade", Upgrade="tcp") as response:
+        if stdin is not None:
+            threading.Thread(target=_feed, args=(link.dup(), stdin), daemon=True).start()
+        while len(header := response.fp.read(HEADER.size)) == HEADER.size:
+            stream, size = HEADER.unpack(header)
+            if len(piece := response.fp.read(size)) < size:
+                break
+            yield stream, piece
+            link.settimeout(_left(deadline))
+        if header:
+            raise ConnectionError("réponse coupée")
+
+
+def _feed(link: socket.socket, content: bytes) -> None:
+    with link, suppress(OSError):  # a program that reads no further says why by its exit code
+        link.sendall(content)
+        link.shutdown(socket.SHUT_WR)
+
+
+def _exit_code(machine: Machine, path: str, deadline: float) -> int:
+    # One that goes on without us has more to say: its output was cut, whatever its end.
+    patience = time.monotonic() + cli.ENDING_SECONDS
+    while (seen := api.call(machine, f"{path}/json", seconds=_left(deadline)))["Running"] or seen[
+        "ExitCode"
+    ] is None:
+        if not hosts.is_podman(machine) or time.monotonic() > patience:
+            raise ConnectionError("réponse coupée")
+        time.sleep(POLL_SECONDS)
+    return int(seen["ExitCode"])
+
+
+def _left(deadline: float) -> float:
+    if (left := deadline - time.monotonic()) <= 0:
+        raise TimeoutError
+    return left
+
+
+def spawn(container: str, *argv: str) -> None:
+    """Start a program in a container, and leave it there."""
+    cli.docker("exec", "--detach", container, *argv)
+
+
+def exec_command(
+    container: str,
+    *argv: str,
+    user: str = "",
+    stdin: bool = False,
+    terminal: bool = False,
+    environment: Mapping[str, str] | None = None,
+) -> list[str]:
+    """Return a command line that runs a program in a container, for a pipe or a terminal."""
+    options = cli.options(interactive=stdin, tty=terminal, user=user, env=environment)
+    return cli.command("exec", *options, container, *argv)
+
+
+def interactive(command: Sequence[str]) -> int:
+    """Run a command line on the operator's terminal and return its exit code."""
+    return subprocess.run(command, check=False).returncode  # the caller exits with it

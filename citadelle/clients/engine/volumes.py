@@ -1,0 +1,61 @@
+"""Volumes, in the engine's own storage or standing for a directory of the machine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from citadelle.clients.engine import api, cli, hosts, podman
+from citadelle.model.located import Located, Machine
+
+# To delete the files of terabytes.
+REMOVE_SECONDS = 24 * 3600
+
+
+@dataclass(frozen=True)
+class Volume:
+    """``labels`` are ours, ``options`` its driver's; its files are at ``mountpoint``."""
+
+    name: str
+    labels: Mapping[str, str]
+    driver: str
+    options: Mapping[str, str]
+    mountpoint: str
+
+
+def _parse(row: api.Json, machine: Machine) -> Volume:
+    labels, options = api.own_labels(row["Labels"]), podman.without_owner(row["Options"] or {})
+    return Volume(Located(row["Name"], machine), labels, row["Driver"], options, row["Mountpoint"])
+
+
+def find(machine: Machine, **labels: str) -> list[Volume]:
+    """Return those of a machine that carry these labels."""
+    return [_parse(row, machine) for row in api.listed("volume", machine, labels)]
+
+
+def get(name: str) -> Volume:
+    """Return a volume that must exist."""
+    return _parse(api.inspect("volume", name)[0], hosts.where(name))
+
+
+def bind(directory: str) -> dict[str, str]:
+    """Return the options of a volume that stands for a directory of the machine."""
+    return {"type": "none", "o": "bind", "device": directory} if directory else {}
+
+
+def create(
+    name: str, labels: Mapping[str, str], directory: str = "", owner: tuple[int, int] = (0, 0)
+) -> None:
+    """Define a volume, unless it exists; Docker takes its ``owner`` from the image."""
+    options = bind(directory)
+    if hosts.is_podman(hosts.where(name)):
+        options = podman.with_owner(options, *owner)
+    cli.docker("volume", "create", *cli.labels(labels), *cli.options(opt=options), name)
+
+
+def remove(*names: str) -> None:
+    """Remove those that exist, unless a container mounts them; a directory keeps its files."""
+    # Given a name that it has not, Podman removes the volume whose name starts with it.
+    known = hosts.each(hosts.grouped(names), lambda machine: {one.name for one in find(machine)})
+    if present := [name for name in names if name in known[hosts.where(name)]]:
+        cli.docker("volume", "rm", "--force", *present, seconds=REMOVE_SECONDS)

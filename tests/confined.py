@@ -1,0 +1,31 @@
+"""Confined containers for what the product never does: any option of ``docker run``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from citadelle.clients import confined
+from citadelle.clients.engine import cli
+
+
+@dataclass(frozen=True)
+class Confined(confined.Confined):
+    """``options`` come after its own."""
+
+    options: Sequence[str] = ()
+
+    def _mounts(self, kind):
+        more = [one.partition("=")[2] for one in self.options if one.startswith("--tmpfs=")]
+        return [*super()._mounts(kind), *(more if kind is confined.Tmpfs else ())]
+
+    def _options(self):
+        return [
+            *super()._options(),
+            *(one for one in self.options if not one.startswith("--tmpfs=")),
+        ]
+
+
+def labels(cluster, **more):
+    """Return the options that mark an object as the cluster's."""
+    return cli.labels(confined.labels(cluster, **more))

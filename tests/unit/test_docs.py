@@ -20,9 +20,10 @@ from citadelle.prove.audit.controls import CONTROLS
 from tasks import namespace
 from tests.unit import factory
 
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+TEST_INDEX = ROOT / "tests" / "security" / "README.md"
+PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 SECURITY = ROOT / "docs" / "securite.md"
-TOUR = ROOT / "docs" / "architecture.md"
+TOUR = ROOT / "CONTRIBUTING.md"
 ALERTS = ROOT / "config" / "watch" / "alertes.yml.j2"
 NOT_COVERED = "Ce qui n'est PAS couvert"
 # `SDE-NT-35` is a document of ANSSI, not a control.
@@ -83,7 +84,7 @@ def test_links_resolve(page: Path) -> None:
 
 @every_page
 def test_quoted_tests_exist(page: Path) -> None:
-    """A file named without its folder is in tests/security, as docs/securite.md says."""
+    """A file named without its folder is in tests/security, as its index says."""
     for name in re.findall(r"`((?:tests/)?[\w/]*test_\w+\.py|tests/[\w/]*)`", text(page)):
         assert (ROOT / name if "/" in name else ROOT / "tests" / "security" / name).exists(), name
 
@@ -148,7 +149,7 @@ def test_number_of_controls(name: str) -> None:
 
 def test_every_control_stands_by_its_rule() -> None:
     """No control without a promise that it checks."""
-    rules = table(SECURITY, "Les règles, et ce qui les vérifie")
+    rules = table(TEST_INDEX, "Les règles, et ce qui les vérifie")
     quoted = set(identifiers("\n".join(row[1] for row in rules)))
 
     assert quoted == KNOWN - LIMITS
@@ -165,7 +166,7 @@ def test_every_security_test_is_named() -> None:
     """Each shows something that the page claims."""
     tests = {path.name for path in (ROOT / "tests" / "security").glob("test_*.py")}
 
-    assert {name for name in tests if f"`{name}`" not in text(SECURITY)} == set()
+    assert {name for name in tests if f"`{name}`" not in text(TEST_INDEX)} == set()
 
 
 def test_credentials() -> None:

@@ -1,4 +1,4 @@
-"""docs/delais.md against the configurations: its timers are theirs, its sums are right."""
+"""docs/succession.md against the configurations: its timers are theirs, its sums are right."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from citadelle.prove.chaos.faults_pressure import STOP_SECONDS
 from tests.laboratory import CONTAINERS
 from tests.unit.test_docs import table
 
-PAGE = ROOT / "docs" / "delais.md"
+PAGE = ROOT / "docs" / "succession.md"
 COMPOSE = (ROOT / "docker" / "compose.yaml.j2").read_text(encoding="utf-8")
 
 

@@ -33,6 +33,24 @@ SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {control.identifier for control in limits.CONTROLS}
 TOPOLOGY = factory.topology()
+# Only a pointer is left of these pages.
+MERGED = ("applications.md", "delais.md", "env.md", "restauration-base.md")
+RELEASED_ANCHORS = (
+    "airgap.md#machines-rhel",
+    "architecture.md#les-paquets-de-citadelle",
+    "connexion.md#vieux-clients-en-tls-12",
+    "flux.md#noms-dns",
+    "installation.md#versions-de-docker",
+    "mises-a-jour.md#mettre-à-niveau-citadelle",
+    "pannes.md#mesuré",
+    "parametres.md#ce-que-pgbouncer-garde-dun-client",
+    "performances.md#débit",
+    "performances.md#installer-et-vérifier",
+    "performances.md#sauvegarder-et-restaurer",
+    "sauvegardes.md#perte-totale",
+    "securite.md#ce-qui-nest-pas-couvert",
+    "securite.md#filtrage-de-la-configuration-lue-dans-etcd",
+)
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
@@ -110,7 +128,15 @@ def test_index_lists_every_page() -> None:
     """The READMEs link to it."""
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
-    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md"}
+    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
+
+
+@pytest.mark.parametrize("link", [*MERGED, *RELEASED_ANCHORS])
+def test_released_links_still_lead_somewhere(link: str) -> None:
+    """Alerts, messages and READMEs of earlier releases name them."""
+    name, _, anchor = link.partition("#")
+
+    assert anchor in {"", *anchors(ROOT / "docs" / name)}
 
 
 def test_pages_named_by_the_product_exist() -> None:

@@ -98,7 +98,11 @@ DETECTION = {
     # A member waits once to twice its timeout; the silence is over by then.
     "élection d'etcd": (ELECTION, 2 * ELECTION),
 }
-ROWS = table(PAGE, "La somme, panne par panne")
+ROWS = [
+    (fault, *row[1:])
+    for row in table(PAGE, "La somme, panne par panne")
+    for fault in row[0].split(", ")
+]
 
 
 def test_primary_outlasts_an_election_of_etcd():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -214,7 +215,7 @@ def test_capabilities() -> None:
     """What each kind of container is given, by the table that the audit goes by."""
     written = {
         name: set(re.findall(r"`(\w+)`", capabilities))
-        for names, _, capabilities, _ in table(SECURITY, "Les conteneurs")
+        for names, _, capabilities in table(SECURITY, "Les conteneurs")
         for name in re.findall(r"`([\w-]+)`", names)
     }
     expected = {re.sub(r"\d", "N", row.name): row.rights.added for row in rights.expected(TOPOLOGY)}
@@ -243,22 +244,27 @@ def test_flows() -> None:
         for f in FLOWS
     ]
     expected += [(f.source, f.target, f.network, f.port, f.encryption, f.proof) for f in LOOKUPS]
+    written = [
+        (*ends, *row[4:])
+        for row in table(ROOT / "docs" / "flux.md", "Matrice des flux")
+        for ends in product(*(cell.split(", ") for cell in row[:4]))
+    ]
 
-    assert table(ROOT / "docs" / "flux.md", "Matrice des flux") == expected
+    assert sorted(written) == sorted(expected)
 
 
 def _door(door: Door) -> tuple[str, ...]:
     plane = f"`{door.client_plane}`" if door.client_plane else "aucun plan"
-    port, shown = f"`{door.port}`", f"`{door.server_plane}`"
-    place = (f"`{door.name}`", door.kind, door.network, port, shown)
-    return (*place, f"{plane}, {door.demand}", str(door.guard))
+    port = f"`{door.port}`" + (" sur `pool`" if door.network == "pool" else "")
+    return (port, f"`{door.server_plane}`", f"{plane}, {door.demand}", str(door.guard))
 
 
 def test_doors() -> None:
     """What each shows, what it asks for, whose log has the refusals."""
-    written = [(*row[:6], row[7]) for row in table(ROOT / "docs" / "flux.md", "Portes")]
+    rows = table(ROOT / "docs" / "flux.md", "Portes")
+    written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
-    assert written == [_door(door) for door in DOORS]
+    assert sorted(written) == sorted(map(_door, DOORS))
 
 
 def test_frozen_variables_are_told() -> None:

@@ -67,7 +67,7 @@ TIMERS = [
         value.split(" ")[1],
         place.split(" ")[0],
     )
-    for name, value, place, _ in table(PAGE, "Les minuteries")
+    for name, value, place, _ in table(PAGE, "Timeouts")
 ]
 
 

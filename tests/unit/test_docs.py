@@ -254,14 +254,14 @@ def test_flows() -> None:
 
 
 def _door(door: Door) -> tuple[str, ...]:
-    plane = f"`{door.client_plane}`" if door.client_plane else "aucun plan"
+    plane = f"`{door.client_plane}`" if door.client_plane else "aucune autorité"
     port = f"`{door.port}`" + (" sur `pool`" if door.network == "pool" else "")
     return (port, f"`{door.server_plane}`", f"{plane}, {door.demand}", str(door.guard))
 
 
 def test_doors() -> None:
     """What each shows, what it asks for, whose log has the refusals."""
-    rows = table(ROOT / "docs" / "flux.md", "Portes")
+    rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
     written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
     assert sorted(written) == sorted(map(_door, DOORS))

@@ -1,0 +1,40 @@
+"""What can be checked of docs/tutoriel.md without a cluster; tests/lifecycle runs it."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from invoke.parser.parser import Parser
+
+from citadelle.model import moments
+from tasks import namespace
+from tests import tutorial
+
+STEPS = tutorial.steps()
+TASKS = [step for step in STEPS if not tutorial.ASSIGNMENT.fullmatch(step.line)]
+
+
+@pytest.mark.parametrize("step", TASKS, ids=lambda step: step.line)
+def test_command_line_is_understood(step: tutorial.Step) -> None:
+    """Its tasks and their options exist."""
+    assert Parser(namespace.to_contexts()).parse_argv(step.task())
+
+
+def test_noted_time_is_one_that_restore_reads() -> None:
+    """Whatever the time zone of the reader's machine."""
+    (noted,) = filter(None, (tutorial.ASSIGNMENT.fullmatch(step.line) for step in STEPS))
+    text = subprocess.check_output(["env", "TZ=EST5", *shlex.split(noted[2])], text=True)
+    now = datetime.now(UTC)
+
+    assert abs(now - moments.parse(text.strip(), now)) < timedelta(minutes=1)
+
+
+def test_page_shows_the_restored_rows() -> None:
+    """Else the run on a cluster would not prove that they came back."""
+    last = [step for step in STEPS if step.typed][-1]
+
+    assert last.typed[0].startswith("SELECT")
+    assert last.shown

@@ -1,4 +1,4 @@
-"""docs/delais.md against the configurations: its timers are theirs, its sums are right."""
+"""docs/succession.md against the configurations: its timers are theirs, its sums are right."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from citadelle.prove.chaos.faults_pressure import STOP_SECONDS
 from tests.laboratory import CONTAINERS
 from tests.unit.test_docs import table
 
-PAGE = ROOT / "docs" / "delais.md"
+PAGE = ROOT / "docs" / "succession.md"
 COMPOSE = (ROOT / "docker" / "compose.yaml.j2").read_text(encoding="utf-8")
 
 
@@ -67,7 +67,7 @@ TIMERS = [
         value.split(" ")[1],
         place.split(" ")[0],
     )
-    for name, value, place, _ in table(PAGE, "Les minuteries")
+    for name, value, place, _ in table(PAGE, "Timeouts")
 ]
 
 
@@ -98,7 +98,11 @@ DETECTION = {
     # A member waits once to twice its timeout; the silence is over by then.
     "élection d'etcd": (ELECTION, 2 * ELECTION),
 }
-ROWS = table(PAGE, "La somme, panne par panne")
+ROWS = [
+    (fault, *row[1:])
+    for row in table(PAGE, "La somme, panne par panne")
+    for fault in row[0].split(", ")
+]
 
 
 def test_primary_outlasts_an_election_of_etcd():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -20,9 +21,10 @@ from citadelle.prove.audit.controls import CONTROLS
 from tasks import namespace
 from tests.unit import factory
 
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+TEST_INDEX = ROOT / "tests" / "security" / "README.md"
+PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 SECURITY = ROOT / "docs" / "securite.md"
-TOUR = ROOT / "docs" / "architecture.md"
+TOUR = ROOT / "CONTRIBUTING.md"
 ALERTS = ROOT / "config" / "watch" / "alertes.yml.j2"
 NOT_COVERED = "Ce qui n'est PAS couvert"
 # `SDE-NT-35` is a document of ANSSI, not a control.
@@ -32,6 +34,24 @@ SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {control.identifier for control in limits.CONTROLS}
 TOPOLOGY = factory.topology()
+# Only a pointer is left of these pages.
+MERGED = ("applications.md", "delais.md", "env.md", "restauration-base.md")
+RELEASED_ANCHORS = (
+    "airgap.md#machines-rhel",
+    "architecture.md#les-paquets-de-citadelle",
+    "connexion.md#vieux-clients-en-tls-12",
+    "flux.md#noms-dns",
+    "installation.md#versions-de-docker",
+    "mises-a-jour.md#mettre-à-niveau-citadelle",
+    "pannes.md#mesuré",
+    "parametres.md#ce-que-pgbouncer-garde-dun-client",
+    "performances.md#débit",
+    "performances.md#installer-et-vérifier",
+    "performances.md#sauvegarder-et-restaurer",
+    "sauvegardes.md#perte-totale",
+    "securite.md#ce-qui-nest-pas-couvert",
+    "securite.md#filtrage-de-la-configuration-lue-dans-etcd",
+)
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
@@ -83,7 +103,7 @@ def test_links_resolve(page: Path) -> None:
 
 @every_page
 def test_quoted_tests_exist(page: Path) -> None:
-    """A file named without its folder is in tests/security, as docs/securite.md says."""
+    """A file named without its folder is in tests/security, as its index says."""
     for name in re.findall(r"`((?:tests/)?[\w/]*test_\w+\.py|tests/[\w/]*)`", text(page)):
         assert (ROOT / name if "/" in name else ROOT / "tests" / "security" / name).exists(), name
 
@@ -109,7 +129,15 @@ def test_index_lists_every_page() -> None:
     """The READMEs link to it."""
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
-    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md"}
+    assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
+
+
+@pytest.mark.parametrize("link", [*MERGED, *RELEASED_ANCHORS])
+def test_released_links_still_lead_somewhere(link: str) -> None:
+    """Alerts, messages and READMEs of earlier releases name them."""
+    name, _, anchor = link.partition("#")
+
+    assert anchor in {"", *anchors(ROOT / "docs" / name)}
 
 
 def test_pages_named_by_the_product_exist() -> None:
@@ -148,7 +176,7 @@ def test_number_of_controls(name: str) -> None:
 
 def test_every_control_stands_by_its_rule() -> None:
     """No control without a promise that it checks."""
-    rules = table(SECURITY, "Les règles, et ce qui les vérifie")
+    rules = table(TEST_INDEX, "Les règles, et ce qui les vérifie")
     quoted = set(identifiers("\n".join(row[1] for row in rules)))
 
     assert quoted == KNOWN - LIMITS
@@ -165,7 +193,7 @@ def test_every_security_test_is_named() -> None:
     """Each shows something that the page claims."""
     tests = {path.name for path in (ROOT / "tests" / "security").glob("test_*.py")}
 
-    assert {name for name in tests if f"`{name}`" not in text(SECURITY)} == set()
+    assert {name for name in tests if f"`{name}`" not in text(TEST_INDEX)} == set()
 
 
 def test_credentials() -> None:
@@ -187,7 +215,7 @@ def test_capabilities() -> None:
     """What each kind of container is given, by the table that the audit goes by."""
     written = {
         name: set(re.findall(r"`(\w+)`", capabilities))
-        for names, _, capabilities, _ in table(SECURITY, "Les conteneurs")
+        for names, _, capabilities in table(SECURITY, "Les conteneurs")
         for name in re.findall(r"`([\w-]+)`", names)
     }
     expected = {re.sub(r"\d", "N", row.name): row.rights.added for row in rights.expected(TOPOLOGY)}
@@ -216,22 +244,27 @@ def test_flows() -> None:
         for f in FLOWS
     ]
     expected += [(f.source, f.target, f.network, f.port, f.encryption, f.proof) for f in LOOKUPS]
+    written = [
+        (*ends, *row[4:])
+        for row in table(ROOT / "docs" / "flux.md", "Matrice des flux")
+        for ends in product(*(cell.split(", ") for cell in row[:4]))
+    ]
 
-    assert table(ROOT / "docs" / "flux.md", "Matrice des flux") == expected
+    assert sorted(written) == sorted(expected)
 
 
 def _door(door: Door) -> tuple[str, ...]:
-    plane = f"`{door.client_plane}`" if door.client_plane else "aucun plan"
-    port, shown = f"`{door.port}`", f"`{door.server_plane}`"
-    place = (f"`{door.name}`", door.kind, door.network, port, shown)
-    return (*place, f"{plane}, {door.demand}", str(door.guard))
+    plane = f"`{door.client_plane}`" if door.client_plane else "aucune autorité"
+    port = f"`{door.port}`" + (" sur `pool`" if door.network == "pool" else "")
+    return (port, f"`{door.server_plane}`", f"{plane}, {door.demand}", str(door.guard))
 
 
 def test_doors() -> None:
     """What each shows, what it asks for, whose log has the refusals."""
-    written = [(*row[:6], row[7]) for row in table(ROOT / "docs" / "flux.md", "Portes")]
+    rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
+    written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
-    assert written == [_door(door) for door in DOORS]
+    assert sorted(written) == sorted(map(_door, DOORS))
 
 
 def test_frozen_variables_are_told() -> None:

@@ -6,6 +6,8 @@
 #   --server      Docker Engine seul : pour un serveur que l'exploitant conduit par SSH ; et les unités
 #                 systemd de scripts/server, qui y arrêtent et relancent les nœuds
 #
+# Ces deux options prennent Podman là où il est sans Docker Engine ; --podman ou --docker en décide.
+#
 # Familles : Debian et Ubuntu (apt) ; RHEL, Rocky, Alma 8 à 10 et Fedora (dnf).
 # Une seconde exécution n'a rien à faire. Aucun dépôt n'est ajouté : seuls ceux que la machine
 # connaît déjà sont utilisés. patronictl vient de l'index de pip, aux hachages du projet.
@@ -29,6 +31,11 @@ readonly REVIVE=/opt/citadelle/relance
 readonly OPERATORS=/opt/citadelle/conduite
 readonly REVIVE_UNIT=/etc/systemd/system/citadelle-relance.service
 readonly SERVER_FILES="$ROOT/scripts/server" UNITS=(citadelle-reseau citadelle-noeuds)
+readonly SYSTEMD=/etc/systemd/system
+# Une machine qui a cette unité est une machine Podman (citadelle/clients/tunnel.py).
+readonly PODMAN_UNIT=podman-citadelle.socket PODMAN_HOST=unix:///run/podman-citadelle.sock
+readonly PODMAN_OLDEST=5.4 BRIDGES=ctd+
+readonly SCOPES=$SYSTEMD/libpod-.scope.d/citadelle.conf
 readonly ENGINE_LOG=/var/log/citadelle-dockerd.log
 readonly ENGINE_DEADLINE=120  # secondes ; après une coupure, le démon relève d'abord chaque conteneur
 readonly ANSWER_TIMEOUT=20    # secondes pour une réponse d'un démon, même chargé
@@ -49,6 +56,10 @@ compose|docker compose, version 2|docker-compose (trixie), docker-compose-v2|doc
 mmdebstrap|image de base sans registre|mmdebstrap|sans objet
 iptables|réseaux des conteneurs|iptables|iptables
 ca-certificates|autorités des téléchargements HTTPS|ca-certificates|ca-certificates'
+readonly PODMAN_TOOLS='podman|moteur de conteneurs|podman|podman
+aardvark-dns|DNS des conteneurs|aardvark-dns|aardvark-dns
+catatonit|processus 1 des tâches ponctuelles|catatonit|catatonit
+nft|filtre des ponts|nftables|nftables'
 
 say() { printf '%s\n' "$*"; }
 warn() { printf 'install_local_tools : %s\n' "$*" >&2; }
@@ -65,6 +76,8 @@ tcpdump, socat). Annonce ce qui sera fait avant de le faire ; ne refait rien.
   --engine     Docker Engine, Compose v2 et mmdebstrap au lieu des outils ; démarre le démon
   --server     Docker Engine seul, pour un serveur du cluster ; démarre le démon, et installe ce qui
                y arrête et relance les nœuds lors d'un redémarrage de la machine
+  --podman     avec l'une des deux : Podman pour moteur (par défaut là où il est sans Docker Engine)
+  --docker     avec l'une des deux : Docker Engine, même si Podman est là
   --list       les outils, leur usage et le paquet de chaque famille
   --check      ce qui est présent et en quelle version ; code 1 s'il manque quelque chose
   --dry-run    ce qui serait fait, sans le faire
@@ -108,7 +121,15 @@ usable_python() {
     return 1
 }
 
-engine_alive() { timeout "$ANSWER_TIMEOUT" docker version >/dev/null 2>&1; }
+engine_alive() {
+    local ask=(docker version)
+    [[ $ENGINE == docker ]] || ask=(podman --url "$PODMAN_HOST" version)
+    timeout "$ANSWER_TIMEOUT" "${ask[@]}" >/dev/null 2>&1
+}
+
+detect_engine() {
+    if [[ -e $SYSTEMD/$PODMAN_UNIT ]] || { have podman && ! have dockerd; }; then echo podman; else echo docker; fi
+}
 
 # --- Ce qui est là -------------------------------------------------------------------------------
 
@@ -139,6 +160,7 @@ present() {
             -d /etc/pki/ca-trust/extracted/pem ]] ;;
         mmdebstrap) [[ $FAMILY != apt ]] || have mmdebstrap ;;
         patronictl) patronictl_ready ;;
+        aardvark-dns | catatonit) have "$1" || compgen -G "/usr/lib*/podman/$1" >/dev/null ;;
         *) have "$1" ;;
     esac
 }
@@ -152,7 +174,7 @@ version_of() {
             patronictl version) ;;
         openssl) text=$(openssl version) ;;
         socat) text=$(socat -V | sed -n 's/^socat version \([^ ]*\).*/\1/p') ;;
-        ca-certificates) text=présent ;;
+        ca-certificates | aardvark-dns | catatonit) text=présent ;;
         mmdebstrap) text=$(have mmdebstrap && mmdebstrap --version || echo 'sans objet') ;;
         *) text=$("$1" --version 2>&1) ;;
     esac 2>/dev/null || true
@@ -197,7 +219,10 @@ readonly STEP_START='démarrage du démon Docker'
 readonly STEP_REVIVE="$REVIVE : relance ce que Docker n'a pas su relancer"
 readonly STEP_ENABLE='Docker lancé à chaque démarrage de la machine'
 readonly STEP_UNITS="unités citadelle-noeuds (arrêt ordonné et relance des nœuds) et citadelle-reseau
-    (remet net.ipv4.ip_forward à 1 et les règles de Docker, si on les défait)"
+    (remet net.ipv4.ip_forward à 1 et les règles du moteur, si on les défait)"
+readonly STEP_PODMAN="$PODMAN_UNIT : l'API de Podman, pour le groupe docker (autant que root) ; avec
+    firewalld, les ponts du cluster ($BRIDGES) dans sa zone trusted"
+readonly STEP_LEAVE_PODMAN="retrait de $PODMAN_UNIT : Docker Engine devient le moteur"
 readonly STEP_PATRONICTL="patronictl dans $PATRONICTL_HOME (verrou docker/patroni/requirements.lock)"
 
 plan_patronictl() {
@@ -236,7 +261,7 @@ plan_diagnostics() {
 }
 
 plan_engine_apt() {
-    have dockerd || PACKAGES+=(docker.io)
+    [[ $ENGINE == podman ]] || have dockerd || PACKAGES+=(docker.io)
     if ! have docker && [[ $DISTRO == debian ]] && ! old_debian; then
         PACKAGES+=(docker-cli)  # séparé de docker.io depuis Debian 13
     fi
@@ -271,6 +296,45 @@ plan_engine_dnf() {
     PACKAGES+=("${wanted[@]}")
 }
 
+plan_podman() {
+    local tool package
+    [[ -d /run/systemd/system ]] || die 2 "Podman demande systemd : santé et relance des conteneurs."
+    [[ -d $SERVER_FILES ]] || die 2 "copiez tout le dossier scripts, puis relancez."
+    ! have podman || require_recent_podman
+    while IFS='|' read -r tool _ package _; do
+        present "$tool" || PACKAGES+=("$package")
+    done <<<"$PODMAN_TOOLS"
+    if [[ $SERVER == 1 ]]; then plan_relay; else plan_client; fi
+    podman_ready || STEPS+=("$STEP_PODMAN")
+    units_ready || STEPS+=("$STEP_UNITS")
+}
+
+require_recent_podman() {
+    local version
+    version=$(podman --version)
+    printf '%s\n' "$PODMAN_OLDEST" "${version##* }" | sort -VC ||
+        die 2 "Podman ${version##* } : $PODMAN_OLDEST au moins. Mettez-le à jour, ou prenez Docker" \
+            "(--docker, ou « engine: docker » dans machines.yml)."
+}
+
+# Le client docker et Compose parlent à l'API de Podman ; il n'y a pas de démon Docker.
+plan_client() {
+    [[ $(docker --version 2>/dev/null) != *podman* ]] ||
+        die 2 "le paquet podman-docker prend la place du client docker : retirez-le, puis relancez."
+    if [[ $FAMILY == apt ]]; then
+        plan_engine_apt
+    elif present compose; then
+        return
+    elif dnf_offers docker-compose-plugin; then
+        PACKAGES+=(docker-ce-cli docker-compose-plugin)
+    elif dnf_offers docker-cli; then
+        PACKAGES+=(docker-cli docker-compose)
+    else
+        die 2 "aucun dépôt configuré ne fournit le client docker et Compose (docker-ce-cli," \
+            "docker-compose-plugin) : ajoutez celui de Docker, ou apportez ces deux RPM."
+    fi
+}
+
 # Celui que prend citadelle/clients/tunnel.py, pour se passer des redirections de sshd.
 relay_python() {
     local candidate
@@ -280,12 +344,16 @@ relay_python() {
     return 1
 }
 
-plan_server() {
+plan_relay() {
     relay_python || case $FAMILY-${RELEASE%%.*} in
         dnf-8) PACKAGES+=(python3.12) ;;
         apt-20) PACKAGES+=(python3.9) ;;
         *) PACKAGES+=(python3) ;;
     esac
+}
+
+plan_server() {
+    plan_relay
     # Le compte peut ne pas être encore du groupe docker.
     systemctl is-active --quiet docker 2>/dev/null || engine_alive || STEPS+=("$STEP_START")
     revive_ready || STEPS+=("$STEP_REVIVE")
@@ -304,6 +372,8 @@ make_plan() {
             "$(cut -d'|' -f1 <<<"$TOOLS" | paste -sd' ')."
     fi
     if [[ $SET == diagnostics ]]; then plan_diagnostics; return; fi
+    if [[ $ENGINE == podman ]]; then plan_podman; return; fi
+    [[ ! -e $SYSTEMD/$PODMAN_UNIT ]] || STEPS+=("$STEP_LEAVE_PODMAN")
     "plan_engine_$FAMILY"
     if [[ $SERVER == 1 ]]; then plan_server; else engine_alive || STEPS+=("$STEP_START"); fi
 }
@@ -484,6 +554,59 @@ start_engine() {
     wait_for_engine
 }
 
+# --- Podman --------------------------------------------------------------------------------------
+
+# Un moteur ne voit pas les volumes de l'autre : les nœuds y renaîtraient vides.
+refuse_data() {
+    local volumes
+    volumes=$(env -u DOCKER_HOST "$1" volume ls --quiet --filter label=fr.citadelle.cluster) ||
+        die 2 "$1 ne dit pas s'il a des données de Citadelle : démarrez-le, puis relancez."
+    [[ -z $volumes ]] || die 2 "$1 a ici des données de Citadelle (${volumes%%$'\n'*}) : retirez" \
+        "d'abord les nœuds de cette machine (docs/podman.md)."
+}
+
+# À l'arrêt de la machine, systemd ne touche aux conteneurs qu'après leur arrêt ordonné.
+scopes() { printf '[Unit]\nBefore=citadelle-noeuds.service\n'; }
+
+podman_ready() {
+    local file
+    for file in "$SERVER_FILES"/podman-citadelle.*; do cmp -s "$file" "$SYSTEMD/${file##*/}" || return; done
+    [[ -d $OPERATORS || $SERVER == 0 ]] && cmp -s "$SCOPES" <(scopes) &&
+        systemctl is-enabled --quiet "$PODMAN_UNIT" && systemctl is-active --quiet "$PODMAN_UNIT"
+}
+
+install_podman() {
+    require_recent_podman
+    [[ -e $SYSTEMD/$PODMAN_UNIT || ! -d /var/lib/docker/volumes ]] || ! have dockerd || refuse_data docker
+    groupadd --system --force docker
+    install -d -m 0755 "${REVIVE%/*}" "${SCOPES%/*}"
+    [[ $SERVER == 0 ]] || install -d -m 0770 -g docker "$OPERATORS"
+    scopes | install -m 0644 /dev/stdin "$SCOPES"
+    trust_bridges
+    install -m 0644 "$SERVER_FILES"/podman-citadelle.* "$SYSTEMD"
+    systemctl daemon-reload
+    systemctl enable --now --quiet "$PODMAN_UNIT"
+    engine_alive || die 1 "Podman ne répond pas : voir « journalctl -u podman-citadelle »."
+}
+
+# Comme Docker le fait des siens. netavark oublie les ponts internes, et un rechargement les autres.
+trust_bridges() {
+    local rule=(--quiet --zone=trusted "--change-interface=$BRIDGES")
+    if systemctl is-active --quiet firewalld; then
+        firewall-cmd --permanent "${rule[@]}"
+        firewall-cmd "${rule[@]}"
+    elif have firewall-offline-cmd; then
+        firewall-offline-cmd "${rule[@]}"
+    fi
+}
+
+leave_podman() {
+    ! have podman || refuse_data podman
+    systemctl disable --now --quiet "$PODMAN_UNIT" "${UNITS[@]}"
+    rm -f "$SYSTEMD"/podman-citadelle.* "$SCOPES"
+    systemctl daemon-reload
+}
+
 # --- Après un redémarrage ------------------------------------------------------------------------
 
 # Docker relance tous les conteneurs à la fois ; celui qui vit dans le réseau d'un autre échoue s'il
@@ -542,11 +665,21 @@ install_revive() {
     fi
 }
 
+unit_program() { if [[ -e $SERVER_FILES/$1-$ENGINE ]]; then echo "$SERVER_FILES/$1-$ENGINE"; else echo "$SERVER_FILES/$1"; fi; }
+
+# Podman n'a pas de démon à suivre.
+unit_text() {
+    local changes=
+    [[ $ENGINE == docker ]] ||
+        changes='/^Requires=docker/d; /^#.*Docker/d; s/^WantedBy=.*/WantedBy=multi-user.target/; s/docker.service/firewalld.service/'
+    sed "$changes" "$SERVER_FILES/$1.service"
+}
+
 units_ready() {
     local unit
     for unit in "${UNITS[@]}"; do
-        cmp -s "$SERVER_FILES/$unit" "${REVIVE%/*}/$unit" &&
-            cmp -s "$SERVER_FILES/$unit.service" "/etc/systemd/system/$unit.service" &&
+        cmp -s "$(unit_program "$unit")" "${REVIVE%/*}/$unit" &&
+            cmp -s <(unit_text "$unit") "$SYSTEMD/$unit.service" &&
             systemctl is-enabled --quiet "$unit" && systemctl is-active --quiet "$unit" || return
     done
 }
@@ -554,8 +687,8 @@ units_ready() {
 install_units() {
     local unit
     for unit in "${UNITS[@]}"; do
-        install -m 0755 "$SERVER_FILES/$unit" "${REVIVE%/*}"
-        install -m 0644 "$SERVER_FILES/$unit.service" /etc/systemd/system
+        install -m 0755 "$(unit_program "$unit")" "${REVIVE%/*}/$unit"
+        unit_text "$unit" | install -m 0644 /dev/stdin "$SYSTEMD/$unit.service"
     done
     [[ ! -e $REVIVE_UNIT ]] || { systemctl disable --quiet citadelle-relance; rm "$REVIVE_UNIT"; }
     systemctl daemon-reload
@@ -580,13 +713,15 @@ apply_plan() {
             "$STEP_START") start_engine ;;
             "$STEP_REVIVE") install_revive ;;
             "$STEP_ENABLE") systemctl enable --quiet docker ;;
+            "$STEP_PODMAN") install_podman ;;
+            "$STEP_LEAVE_PODMAN") leave_podman ;;
             "$STEP_UNITS") install_units ;;
         esac
     done
     say "Terminé."
 }
 
-MODE=install SET=diagnostics SERVER=0 ASSUME_YES=0
+MODE=install SET=diagnostics SERVER=0 ASSUME_YES=0 ENGINE=$(detect_engine)
 for argument in "$@"; do
     case $argument in
         --list) MODE=list ;;
@@ -594,14 +729,18 @@ for argument in "$@"; do
         --dry-run) MODE=dry-run ;;
         --engine) SET=engine ;;
         --server) SET=engine SERVER=1 ;;
+        --podman | --docker) ENGINE=${argument#--} ;;
         -y | --yes) ASSUME_YES=1 ;;
         -h | --help) usage; exit 0 ;;
         *) die 2 "option inconnue : $argument (aide : --help)" ;;
     esac
 done
 if [[ $SET == engine ]]; then TOOLS=$ENGINE_TOOLS; else TOOLS=$DIAGNOSTIC_TOOLS; fi
+if [[ $SET-$ENGINE == engine-podman ]]; then
+    TOOLS=$(echo "$PODMAN_TOOLS"; [[ $SERVER == 1 ]] || grep -E '^(docker|compose|mmdebstrap)\|' <<<"$TOOLS")
+fi
 [[ $SERVER == 0 ]] || TOOLS=$(grep -vE '^(compose|mmdebstrap)\|' <<<"$TOOLS")
-readonly MODE SET SERVER ASSUME_YES TOOLS
+readonly MODE SET SERVER ASSUME_YES ENGINE TOOLS
 
 detect_family
 case $MODE in

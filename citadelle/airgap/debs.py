@@ -27,10 +27,11 @@ from citadelle.model.settings import Settings
 CACHE = SITE / "build" / "airgap" / "cache" / "debian"
 # What ./bootstrap and `scripts/install_local_tools.sh --engine` ask apt for, by suite.
 _COMMON = ("docker.io", "iptables", "ca-certificates", "mmdebstrap", "apparmor")
+_BESIDE_PODMAN = ("aardvark-dns", "catatonit", "nftables")
 _PYTHON = ("python3", "python3-venv")
 WANTED = {
     "bookworm": (*_COMMON, *_PYTHON),
-    "trixie": (*_COMMON, *_PYTHON, "docker-cli", "docker-compose"),
+    "trixie": (*_COMMON, *_PYTHON, "docker-cli", "docker-compose", *_BESIDE_PODMAN),
 }
 # Debian 12 has no Compose v2: that script unpacks Debian 13's, a single static program. It lies
 # apart, out of reach of apt, whose dependencies it does not meet.

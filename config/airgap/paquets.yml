@@ -39,6 +39,15 @@ roles:
     # Sauvegardes et journaux archivés, pour revenir à un instant donné.
     - pgbackrest
 
+  podman:
+    # Un serveur dont Podman est le moteur (docs/podman.md) ; celui d'EL 8 est trop ancien.
+    - {paquet: podman, el: [9, 10]}
+    - {paquet: container-selinux, el: [9, 10]}
+    # Les réseaux des conteneurs, leur DNS, et le filtre de leurs ponts.
+    - {paquet: netavark, el: [9, 10]}
+    - {paquet: aardvark-dns, el: [9, 10]}
+    - {paquet: nftables, el: [9, 10]}
+
   systeme:
     # Pare-feu, contextes SELinux, horloge : ce que suppose une machine durcie.
     - firewalld

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
 from typing import Any
 
 TABLE = "inet citadelle_noms"
@@ -73,7 +75,7 @@ class Server:
             sys.stdout.flush()
 
 
-def table(servers: list[Server], dns: list[str]) -> str:
+def table(servers: list[Server], dns: list[str], nameservers: list[str]) -> str:
     """Return the table without any address yet: nothing leaves but the resolver's questions."""
     asked = f"ip daddr {{ {', '.join(dns)} }} " if dns else ""
     engine = f"ct original ip daddr {ENGINE_RESOLVER}"
@@ -92,6 +94,13 @@ def table(servers: list[Server], dns: list[str]) -> str:
         f"sortie {engine} {ALLOW}",
         f"sortie meta skuid 0 {asked}meta l4proto {{ tcp, udp }} th dport 53 {ALLOW}",
     ]
+    # Podman's is outside the container, at the gateway of each network.
+    if outside := [one for one in nameservers if one != ENGINE_RESOLVER]:
+        question = "meta l4proto { tcp, udp } th dport 53"
+        rules = [
+            f"sortie meta skuid {RESOLVER_UID} ip daddr {{ {', '.join(outside)} }} {question} {ALLOW}",
+            f"sortie {question} drop",
+        ]
     for one in servers:
         lines += [
             f"add chain {TABLE} serveur{one.number}",
@@ -148,7 +157,8 @@ def main(action: str, told: dict[str, Any]) -> None:
     servers = [Server(number, **one) for number, one in enumerate(told["servers"])]
     forbidden = [IPv4Network(network) for network in told["forbidden"]]
     if action == "load":
-        nft(table(servers, told["dns"]))
+        known = re.findall(r"^nameserver ([\d.]+)$", Path("/etc/resolv.conf").read_text(), re.M)
+        nft(table(servers, told["dns"], known))
         if told["source"]:
             route(told["source"])
         return

@@ -31,7 +31,7 @@ def felt(outcome, kind):
 def starts(cluster):
     """Return when each container was started."""
     found = deployed.inspected(cluster)
-    return {name: found[name]["State"]["StartedAt"] for name in cluster.topology.container_names}
+    return {name: found[name].started for name in cluster.topology.container_names}
 
 
 def shown(cluster, name):

@@ -10,7 +10,6 @@ import time
 
 from psycopg.conninfo import make_conninfo
 
-from citadelle.clients import engine
 from citadelle.deploy import images
 from tests import operator
 from tests.confined import Confined
@@ -41,8 +40,8 @@ def test_bench(site, tmp_path):
     client = Confined(image, "host", os.getuid(), options=["--env=PGPASSWORD", *shared])
 
     def plain(*argv):
-        line = client.argv(*argv, f"--dbname={make_conninfo(**place)}")
-        return measured(engine.cli.command(*line), variables)[0]
+        line = client.command(*argv, f"--dbname={make_conninfo(**place)}")
+        return measured(line, variables)[0]
 
     def compare(reference, *task):
         seconds, memory = measured(operator.argv(*task), variables)

@@ -85,9 +85,11 @@ def dumps(arena, tmp_path_factory):
     for kind, options in FORMATS.items():
         (folder / kind).write_bytes(b"".join(source.dump(*options)))
     script = 'd=/dev/shm/dump$$; pg_dump "$@" -Fd -f $d && tar -cC $d .; rm -r $d'
-    line = engine.cli.command(*source.argv("sh"))
-    at = line.index("sh") + 1
-    packed = subprocess.check_output([*line[:at], "-c", script, "sh", *line[at:]])
+    _, *place = source.argv("pg_dump")
+    line = engine.exec_command(
+        source.container, "sh", "-c", script, "sh", *place, user=source.account
+    )
+    packed = subprocess.check_output(line)
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder / "directory", filter="data")
     sql(arena, f"DROP DATABASE ailleurs WITH (FORCE); DROP ROLE {ROLES};")

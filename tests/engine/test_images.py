@@ -26,7 +26,7 @@ def run(machine: Machine, image: str, *argv: str) -> str:
 def test_image_is_known_again(sender: Cluster, machine: Machine, installed: str) -> None:
     """What decides whether a machine must be sent an image is the same in both stores."""
     here = images.name(sender.topology, "pod")
-    form = f"--format={shipping.CONTENT}"
+    form = "--format={{json .RootFS.Layers}} {{json .Config.Labels}}"
     there = said(machine, "docker", "image", "inspect", form, images.shipped("pod"))
 
     assert shipping.contents(HERE, [here]) == {here: there}

@@ -12,7 +12,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
@@ -40,9 +40,9 @@ WRAPPER = '#!/bin/sh\nexec {ssh} -F {folder}/config "$@"\n'
 
 
 class Laboratory:
-    """The switch, the operator's leg and keys, and the machines by name."""
+    """The switch, the operator's leg and keys, and the machines by name: the files each has not."""
 
-    def __init__(self, folder: Path, names: Sequence[str], system: Path) -> None:
+    def __init__(self, folder: Path, names: Mapping[str, tuple[str, ...]], system: Path) -> None:
         self.folder, self.system = folder, system
         # The operator's connections; below the checkout, a socket's name could be too long.
         self.temporary = Path(tempfile.mkdtemp(prefix="citadelle-lab-"))
@@ -52,7 +52,7 @@ class Laboratory:
             self._plug_operator()
             self._keys()
             for number, name in enumerate(names):
-                self._add(name, NETWORK[FIRST_HOST + number])
+                self._add(name, NETWORK[FIRST_HOST + number], names[name])
             self.boot(*names)
         except BaseException:
             self.stop()
@@ -87,7 +87,7 @@ class Laboratory:
         wrapper.write_text(WRAPPER.format(ssh=shutil.which("ssh"), folder=self.folder))
         wrapper.chmod(0o755)
 
-    def _add(self, name: str, address: IPv4Address) -> None:
+    def _add(self, name: str, address: IPv4Address, without: tuple[str, ...]) -> None:
         """Make a machine that lets the operator in, and that the operator knows."""
         keys = self.folder / f"{name}-ssh"
         keys.mkdir()
@@ -99,7 +99,7 @@ class Laboratory:
                 CLIENT.format(name=name, address=address, folder=self.folder, user=ACCOUNT)
             )
         interface, switch = IPv4Interface((address, NETWORK.prefixlen)), child(self.switch.pid)
-        self.hosts[name] = Server(self.system, keys, self.folder / name, interface, switch)
+        self.hosts[name] = Server(self.system, keys, self.folder / name, interface, switch, without)
 
     def boot(self, *names: str) -> None:
         """Start some servers at once, and wait for them."""

@@ -1,4 +1,4 @@
-"""A hardened Debian 13 server, booted by systemd-nspawn: systemd, sshd, sudo, firewalld, Docker.
+"""A hardened Debian 13 server, booted by systemd-nspawn: systemd, sshd, sudo, firewalld, an engine.
 
 It shares this machine's kernel: no module, SELinux or dm-crypt of its own.
 """
@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import socket
+import stat
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -56,6 +57,12 @@ FILES = {
     "usr/sbin/lab-init": '#!/bin/sh\nfor m in /sys/fs/cgroup/*/; do mount -o remount,bind,rw "$m"; '
     'done\nmount -o remount,noexec /tmp\nexec /lib/systemd/systemd "$@"\n',
 }
+# What a Podman server has not. The others have both engines, as RHEL with Docker added.
+DOCKER_DAEMON = (
+    "usr/sbin/dockerd",
+    *(f"usr/lib/systemd/system/docker.{kind}" for kind in ("service", "socket")),
+)
+DOCKER = (*DOCKER_DAEMON, "usr/bin/docker")
 # The first process of a PID namespace: killing it is a power cut. nspawn exits 133 for a reboot.
 # Only the network's sysctls are writable: the others are this machine's.
 LAUNCH = """
@@ -77,7 +84,7 @@ if [ -d /sys/fs/cgroup/systemd ]; then
   [ ! -d /sys/fs/cgroup/unified ] || umount /sys/fs/cgroup/unified
 fi
 cd "$state"
-mkdir -p work root docker disks
+mkdir -p work root docker containers disks
 mount -t overlay overlay -o "lowerdir=$system,upperdir=$state/upper,workdir=$state/work" root
 # A dedicated disk, which outlives a reboot.
 mount -t tmpfs -o mode=0755 disk disks
@@ -101,6 +108,7 @@ while [ "$code" = 133 ]; do
       --keep-unit --link-journal=no --resolv-conf=off --timezone=off --console=read-only \\
       --capability=CAP_NET_ADMIN --system-call-filter='@keyring bpf' \\
       --rlimit="NOFILE=$(ulimit -Hn)" --bind="$state/docker:/var/lib/docker" \\
+      --bind="$state/containers:/var/lib/containers" \\
       --bind="$state/disks:/var/lib/disks" /usr/sbin/lab-init ${legacy:-}
   ) || code=$?
   ip -n switch link delete "$name"
@@ -134,6 +142,7 @@ class Server:
     state: Path
     interface: IPv4Interface
     switch: int
+    without: tuple[str, ...] = ()
     launcher: subprocess.Popen[str] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
@@ -150,6 +159,9 @@ class Server:
             (upper / name).parent.mkdir(parents=True, exist_ok=True)
             (upper / name).write_text(text)
         (upper / "usr/sbin/lab-init").chmod(0o755)
+        for name in self.without:
+            (upper / name).parent.mkdir(parents=True, exist_ok=True)
+            os.mknod(upper / name, stat.S_IFCHR)  # overlayfs hides the system's file
 
     def power_on(self) -> None:
         """Start it unless it runs, and return at once."""

@@ -22,12 +22,13 @@ from citadelle.prove import sandbox
 from tests import operator
 from tests.machines._cluster import BACK_SECONDS, RESERVE, UP_SECONDS, install, invoke
 from tests.machines._laboratory import Laboratory
-from tests.machines._server import ACCOUNT, Server, system
+from tests.machines._server import ACCOUNT, DOCKER, Server, system
 from tests.several import SEVERAL
 
 # Their disks: out of the checkout, which the audit searches for secrets.
 FOLDER = Path("/var/lib/citadelle-machines")
-NAMES = ("srv1", "srv2", "srv3", "srv4")
+# The first primary's has Podman alone.
+NAMES = {"srv1": DOCKER, "srv2": (), "srv3": (), "srv4": ()}
 PURPOSE = "several"
 # No download uses FTP; the client would give it to every container, as any other proxy.
 PROXIES = '{"proxies": {"default": {"ftpProxy": "http://proxy.invalid"}}}'

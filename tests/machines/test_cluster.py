@@ -16,8 +16,8 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
+from citadelle.clients.confined import owned
 from citadelle.clients.prometheus import Prometheus
-from citadelle.deploy import containers
 from citadelle.model import flows
 from citadelle.model.cluster import Cluster
 from citadelle.prove.stress.plan import LoadPlan
@@ -44,7 +44,7 @@ def test_healthy(cluster: Cluster) -> None:
 
 def test_no_node_has_the_workstation_s_proxies(cluster):
     """Health checks would send localhost there."""
-    assert "proxy.invalid" not in str(containers.inspected(cluster))
+    assert "proxy.invalid" not in engine.described("container", *owned(cluster, "container"))
 
 
 def test_real_client(cluster: Cluster) -> None:

@@ -49,7 +49,7 @@ def _set(cluster: Cluster, address: str) -> None:
 
 
 def _started(cluster: Cluster) -> dict[str, str]:
-    return {name: one["State"]["StartedAt"] for name, one in containers.inspected(cluster).items()}
+    return {name: one.started for name, one in containers.inspected(cluster).items()}
 
 
 def _holders(lab: Laboratory) -> list[str]:
@@ -254,7 +254,7 @@ def test_turned_off(lab: Laboratory, served: Cluster) -> None:
     _set(served, "")
     invoke(served, "certs", "up")
     tables = ("--network=host", "--cap-add=NET_ADMIN", "--entrypoint=nft")
-    image = containers.inspected(served)["etcd1-net"]["Config"]["Image"]
+    image = containers.inspected(served)["etcd1-net"].image
 
     assert _holders(lab) == []
     for name in ("srv1", "srv3"):

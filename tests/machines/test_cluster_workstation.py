@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -28,13 +27,13 @@ def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) 
     other.path.mkdir()
     vault.restore(other, PASSPHRASE, tmp_path / "coffre.age")
     before = _running(cluster)
-    engine.cli.docker("image", "rm", *{row["Config"]["Image"] for row in before.values()})
+    engine.cli.docker("image", "rm", *{row.image for row in before.values()})
 
     invoke(Cluster.load(other), "up")
 
     after = _running(cluster)
-    assert {n: row["Id"] for n, row in after.items()} == {n: row["Id"] for n, row in before.items()}
+    assert {n: row.id for n, row in after.items()} == {n: row.id for n, row in before.items()}
 
 
-def _running(cluster: Cluster) -> dict[str, dict[str, Any]]:
+def _running(cluster: Cluster) -> containers.Found:
     return containers.look(cluster)[0]

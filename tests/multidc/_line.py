@@ -11,7 +11,7 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import origin
@@ -135,9 +135,7 @@ class Ends:
             for node, name in zip(nodes, names, strict=True):
                 server = self._beside(node)
                 # It stays when it fails: `_ready` says why.
-                command = ("--entrypoint=python3", server.image, "-c", SERVER)
-                options = (f"--name={name}", f"--label=fr.citadelle.origin={origin()}")
-                engine.cli.docker("run", "--detach", *options, *server.bounds, *command)
+                replace(server, labels={"origin": origin()}).detach(name, "python3", "-c", SERVER)
                 wait_until(lambda: self._ready(name), f"Mesure sur {node}", READY_SECONDS)  # noqa: B023  # asked at once
             yield
         finally:

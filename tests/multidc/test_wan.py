@@ -171,7 +171,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
 
 def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
     """A command killed between a line and its rules leaves a container: it goes too."""
-    engine.cli.docker(*line.argv(arena, "pg3", SLOW))
+    line.launch(arena, "pg3", SLOW)
 
     assert lab.off(arena) == ["pg3"]
     assert line.nodes(arena) == set()

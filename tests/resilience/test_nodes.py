@@ -32,7 +32,7 @@ class Change:
 def starts(cluster: Cluster) -> dict[str, str]:
     """Return when each container was started."""
     found = containers.inspected(cluster)
-    return {name: str(container["State"]["StartedAt"]) for name, container in found.items()}
+    return {name: str(container.started) for name, container in found.items()}
 
 
 def change(arena: Cluster, line: dict[str, object] | None, *task: str) -> Change:

@@ -59,7 +59,7 @@ def outdated() -> Iterator[Cluster]:
 def tags(cluster: Cluster) -> set[str]:
     """Return the tags of the images that the containers were made from."""
     found = containers.inspected(cluster).values()
-    return {str(one["Config"]["Image"]).rpartition(":")[2] for one in found}
+    return {str(one.image).rpartition(":")[2] for one in found}
 
 
 @pytest.fixture(scope="module")

@@ -166,8 +166,8 @@ def capability(copy: Cluster) -> Iterator[None]:
 
 def _recreate(copy: Cluster, *more: Path) -> None:
     files = [f"--file={path}" for path in more]
-    argv = compose.command(copy, *files, "up", "--detach", "--no-deps", BALANCER)
-    engine.cli.docker(*argv)
+    start = compose.project(copy).arguments(copy.topology.machine(BALANCER))
+    engine.cli.docker(*start, *files, "up", "--detach", "--no-deps", BALANCER)
 
 
 @contextlib.contextmanager

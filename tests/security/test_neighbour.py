@@ -50,7 +50,9 @@ def neighbour(topology: Topology) -> Iterator[str]:
     machine.run("sleep", str(LIFE_SECONDS))
     try:
         pid = str(engine.api.inspect("container", name)[0]["State"]["Pid"])
-        namespace.helper(pod, "host", "--pid=host").run("sh", "-euc", PLUG, "sh", pid)
+        Confined(pod, "host", 0, ["NET_ADMIN"], options=["--pid=host"]).run(
+            "sh", "-euc", PLUG, "sh", pid
+        )
         namespace.run(name, pod, "sh", "-euc", ROUTE)
         yield name
     finally:

@@ -13,7 +13,7 @@ from citadelle.apply import disks, removal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, keeper
+from citadelle.clients import confined, engine, keeper
 from citadelle.clients.confined import owned
 from citadelle.clients.disks import store
 from citadelle.deploy import disks as described
@@ -117,7 +117,7 @@ def bench(home, pod, one, other, monkeypatch):
     """pg1's data, filled, in the engine; `destroy` leaves nothing of them on any disk."""
     monkeypatch.setattr(keeper, "image", lambda _cluster, machine: Located(pod, machine))
     made = Bench(home, pod)
-    made.store.create("data-pg1", "", labels(made.cluster()))
+    made.store.create("data-pg1", "", confined.labels(made.cluster()))
     try:
         made.sh(FILL)
         yield made

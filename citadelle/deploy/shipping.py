@@ -56,7 +56,7 @@ def contents(machine: Machine, names: Iterable[str]) -> dict[str, Content]:
     """Return what the images of these names are, on a machine; nothing of those that it has not."""
     present = engine.images.identifiers(machine=machine)
     found = {name: engine.images.get(present[name]) for name in names if name in present}
-    return {name: (image.layers, image.labels) for name, image in found.items()}
+    return {name: (image.layers, image.all_labels) for name, image in found.items()}
 
 
 def _ship(names: list[str], machines: list[Machine], folder: Path, steps: Steps) -> None:

@@ -97,8 +97,9 @@ def table(servers: list[Server], dns: list[str], nameservers: list[str]) -> str:
     # Podman's is outside the container, at the gateway of each network.
     if outside := [one for one in nameservers if one != ENGINE_RESOLVER]:
         question = "meta l4proto { tcp, udp } th dport 53"
+        asked = f"ip daddr {{ {', '.join(outside)} }}"
         rules = [
-            f"sortie meta skuid {RESOLVER_UID} ip daddr {{ {', '.join(outside)} }} {question} {ALLOW}",
+            f"sortie meta skuid {RESOLVER_UID} {asked} {question} {ALLOW}",
             f"sortie {question} drop",
         ]
     for one in servers:

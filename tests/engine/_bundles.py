@@ -16,13 +16,15 @@ TARGET = "/opt/citadelle"
 EXPORT_SECONDS = 3600
 
 
-def export(sender: Cluster, name: str, engine: Machine | None = None) -> str:
+def export(
+    sender: Cluster, name: str, engine: Machine | None = None, socket: str = "/run/docker.sock"
+) -> str:
     """Export what a first installation needs, by this machine's engine or by another one's.
 
     Returns where machines see the bundle.
     """
     options = (f"--to={DIST / name}", f"--key={KEY}", "--only=repository,wheels,images")
-    host = {"DOCKER_HOST": f"unix:///proc/{engine.pid}/root/run/docker.sock"} if engine else {}
+    host = {"DOCKER_HOST": f"unix:///proc/{engine.pid}/root{socket}"} if engine else {}
     done = operator.invoke(sender.home, "airgap.export", *options, seconds=EXPORT_SECONDS, **host)
     print(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr

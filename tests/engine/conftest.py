@@ -41,9 +41,14 @@ def machine(sender: Cluster) -> Iterator[Machine]:
 
 
 @pytest.fixture(scope="session")
-def installed(sender: Cluster, machine: Machine) -> str:
-    """Install there a bundle made by this machine's engine; return where it lies."""
-    bundle = _bundles.export(sender, "aller")
+def bundle(sender: Cluster) -> str:
+    """Export one by this machine's engine; return where machines see it."""
+    return _bundles.export(sender, "aller")
+
+
+@pytest.fixture(scope="session")
+def installed(machine: Machine, bundle: str) -> str:
+    """Install it there; return where it lies."""
     _bundles.install(machine, bundle)
     _bundles.invoke(machine, "certs", "build")
     return bundle

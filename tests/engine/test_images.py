@@ -26,10 +26,11 @@ def run(machine: Machine, image: str, *argv: str) -> str:
 def test_image_is_known_again(sender: Cluster, machine: Machine, installed: str) -> None:
     """What decides whether a machine must be sent an image is the same in both stores."""
     here = images.name(sender.topology, "pod")
-    form = "--format={{json .RootFS.Layers}} {{json .Config.Labels}}"
+    form = "--format=[{{json .RootFS.Layers}}, {{json .Config.Labels}}]"
     there = said(machine, "docker", "image", "inspect", form, images.shipped("pod"))
+    layers, labels = json.loads(there)
 
-    assert shipping.contents(HERE, [here]) == {here: there}
+    assert shipping.contents(HERE, [here]) == {here: (tuple(layers), labels)}
 
 
 def test_installed_again_changes_no_image(machine: Machine, installed: str) -> None:

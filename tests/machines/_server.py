@@ -147,6 +147,7 @@ class Server:
 
     def __post_init__(self) -> None:
         self.name, self.address = self.state.name, self.interface.ip
+        self.engine = "podman" if self.without else "docker"
         self.wipe()
 
     def wipe(self) -> None:

@@ -54,7 +54,7 @@ def test_sound(lab: Laboratory, cluster: Cluster) -> None:
     drop(lab.hosts["srv2"], "filter", "INPUT", cluster.settings.etcd_peer_port)
     code, said = check(cluster)
 
-    assert (code, said.count("✔ Docker")) == (0, 3)
+    assert (code, said.count("✔ Docker"), said.count("✔ Podman 5")) == (0, 2, 1)
     machines = cluster.topology.machines
     assert engine.names("container", machines) == []
     assert engine.names("image", machines) == []
@@ -114,7 +114,9 @@ def test_hardening_is_named_with_its_file(lab, cluster, restarted):
     """What passes today, and would cut the pods later; `up` refuses what never works."""
     sysctl, daemon = "/etc/sysctl.d/99-cis.conf", "/etc/docker/daemon.json"
     one, two, three = (lab.hosts[f"srv{number}"] for number in (1, 2, 3))
-    one.sh(f"printf '# CIS\\nnet.ipv4.ip_forward=0\\n' > {sysctl}; systemctl disable docker")
+    one.sh(f"printf '# CIS\\nnet.ipv4.ip_forward=0\\n' > {sysctl}")
+    one.sh("systemctl disable podman-citadelle.socket")
+    two.sh("systemctl disable docker")
     two.sh(f"iptables -t raw -I PREROUTING -s {one.address} -m length --length 1401: -j DROP")
     three.sh(f"""echo '{{"userns-remap": "{ACCOUNT}"}}' > {daemon}; systemctl restart docker""")
     try:
@@ -131,4 +133,6 @@ def test_hardening_is_named_with_its_file(lab, cluster, restarted):
     assert (refused.returncode, "userns-remap" in refused.stderr) == (2, True)
     assert engine.names("volume", cluster.topology.machines) == []
     assert prepared.returncode == 0, prepared.stderr
-    one.sh("systemctl is-enabled docker")
+    assert "démarrage : podman-citadelle.socket" in said
+    one.sh("systemctl is-enabled podman-citadelle.socket")
+    two.sh("systemctl is-enabled docker")

@@ -258,6 +258,8 @@ def test_turned_off(lab: Laboratory, served: Cluster) -> None:
 
     assert _holders(lab) == []
     for name in ("srv1", "srv3"):
-        said = lab.hosts[name].run("docker", "run", "--rm", *tables, image, "list", "tables")
+        said = lab.hosts[name].run(
+            lab.hosts[name].engine, "run", "--rm", *tables, image, "list", "tables"
+        )
         assert (said.returncode, vip.table(served.topology) in said.stdout) == (0, False)
     assert problems(Cluster.load(served.home)) is None

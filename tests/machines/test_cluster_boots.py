@@ -61,7 +61,7 @@ def test_drained_machine_stays_out(lab, cluster):
     assert synchronous(cluster) == ["pg3"]
     invoke(cluster, "machines.drain", "srv1")
     assert "pg2-log" in lab.hosts["srv2"].sh("docker ps")
-    assert lab.hosts["srv1"].sh("docker ps --quiet") == ""
+    assert lab.hosts["srv1"].sh("podman ps --quiet") == ""
     assert (
         json.loads(invoke(cluster, "status", "--json", code=1))["maintenance"]["machine"] == "srv1"
     )
@@ -142,7 +142,7 @@ def test_unannounced_reboots(lab, cluster, under_load):
                 run.instruments(cluster), problems=lambda: run.problems(cluster, reads=False)
             )
             run.await_health(tools, REBUILD_SECONDS, name)
-            log = host.sh(f"docker logs --since {since} {cluster.name}-{node}")
+            log = host.sh(f"{host.engine} logs --since {since} {cluster.name}-{node}")
             assert "cluster state: shut down" in log
 
     under_load("reboot", reboots)

@@ -45,14 +45,16 @@ def healed(cluster, host):
 )
 def test_heals_on_the_machine(lab, cluster, command):
     """With no operator."""
-    lab.hosts["srv3"].sh(command)
+    hosts = [lab.hosts[name] for name in (["srv3"] if "docker" in command else ["srv1", "srv3"])]
+    for host in hosts:
+        host.sh(command)
 
-    healed(cluster, lab.hosts["srv3"])
+        healed(cluster, host)
 
 
 def test_bridge_is_in_nobodys_networks(lab, cluster):
     """Without Docker's rules, its proxy shows a stranger at an address of 10.0.0.0/8."""
-    host, base = lab.hosts["srv1"], cluster.settings.app_database
+    host, base = lab.hosts["srv3"], cluster.settings.app_database
     primary(cluster, "pg1")
     role = f"interne: {{databases: {{{base}: read-write}}, networks: [10.0.0.0/8]}}"
     cluster.home.databases.write_text(f"roles:\n  {role}\n")
@@ -71,27 +73,34 @@ def test_bridge_is_in_nobodys_networks(lab, cluster):
         host.sh(f"iptables -D {rule}; firewall-cmd --zone=trusted --remove-source={OPERATOR}")
 
 
-def test_late_disk(lab, cluster):
+@pytest.mark.parametrize(
+    ("node", "rank"),
+    [("pg1", "priority: 100"), pytest.param("pg2", "priority: 90", marks=pytest.mark.variant)],
+)
+def test_late_disk(lab, cluster, node, rank):
     """The node waits for it, however long; what the operator had stopped stays stopped."""
-    host, before = lab.hosts["srv2"], cluster.home.machines.read_text()
-    mount, running = "mount --bind /var/lib/disks /srv/pg", "docker ps --format '{{.Names}}'"
-    host.reboot()
+    host, before = lab.hosts[f"srv{node[-1]}"], cluster.home.machines.read_text()
+    mount, running = (
+        "mount --bind /var/lib/disks /srv/pg",
+        host.engine + " ps --format '{{.Names}}'",
+    )
+    primary(cluster, "pg2" if node == "pg1" else "pg1")
     host.sh(f"mkdir -p /srv/pg; {mount}")
     invoke(
-        described(cluster, before.replace("priority: 90", "priority: 90, disks: {data: /srv/pg}")),
+        described(cluster, before.replace(rank, rank + ", disks: {data: /srv/pg}")),
         "up",
     )
-    host.sh(f"docker stop {cluster.name}-pg2-log")
+    host.sh(f"{host.engine} stop {cluster.name}-{node}-log")
     host.reboot()
     run.let_pass(LATE_SECONDS, "Disque absent")
-    assert f"{cluster.name}-pg2" not in host.sh(running).split()
+    assert f"{cluster.name}-{node}" not in host.sh(running).split()
 
     host.sh(mount)
 
     def missing():
         said = problems(Cluster.load(cluster.home))
-        return None if said and said.startswith("pg2-log") and ";" not in said else str(said)
+        return None if said and said.startswith(f"{node}-log") and ";" not in said else str(said)
 
-    wait_until(missing, "pg2 de retour", BACK_SECONDS)
+    wait_until(missing, f"{node} de retour", BACK_SECONDS)
     invoke(cluster, "up")
     invoke(described(cluster, before), "up")

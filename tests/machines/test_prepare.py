@@ -1,11 +1,14 @@
 """What a machine lacks is said, then installed, whatever its sudo asks for."""
 
+from dataclasses import replace
+
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, sudo, tunnel
 from citadelle.machines import prepare, survey
+from citadelle.model.located import Located
 from tests.machines._server import ACCOUNT, PASSWORD
 
 
@@ -17,7 +20,7 @@ def test_account_without_rights(lab, machines):
     said = [one.partition(" :")[0] for one in survey.problems(survey.look(first))]
     host.sh(f"usermod -aG docker {ACCOUNT}")
 
-    assert said == [f"« {ACCOUNT} » n'a pas accès à Docker"]
+    assert said == [f"« {ACCOUNT} » n'a pas accès à Podman"]
     assert [*survey.problems(survey.look(first))] == []
 
 
@@ -60,3 +63,23 @@ def test_sudo(lab, machines, rule, typed, refusal):
             assert sudo.obtain([machine], lambda _: typed)[machine].run("id -un") == "root"
     finally:
         host.sh("rm /etc/sudoers.d/zz")
+
+
+def test_other_engine_only_without_data(machines):
+    """Where both are: `engine:` changes it, there and back, never over a volume of ours."""
+    machine = machines[-1]
+    volume = Located("essai_data-pg9", machine)
+    for name in ("Podman", "Docker"):
+        asked = replace(machine, engine=name.lower())
+        roots = sudo.obtain([asked], lambda _: PASSWORD)
+        assert f"engine: {asked.engine}" in " ".join(survey.problems(survey.look(asked)))
+        engine.volumes.create(volume, {"cluster": "essai"})
+        with pytest.raises(CitadelleError, match="a ici des données"):
+            prepare.install(roots, Steps())
+        engine.volumes.remove(volume)
+
+        prepare.install(roots, Steps())
+
+        tunnel.close(machine)
+        assert engine.system.info(machine).product == name
+        assert [*survey.problems(survey.look(asked))] == []

@@ -22,14 +22,19 @@ REGISTRY = re.compile(r"^(localhost/|docker\.io/(library/)?)")
 
 @dataclass(frozen=True)
 class Image:
-    """``labels`` are ours; of the others, and of its variables, it has the names."""
+    """``labels`` are ours; of its ``variables``, it has the names."""
 
     id: str
     labels: Mapping[str, str] = field(default_factory=dict)
     layers: tuple[str, ...] = ()
     registry_digests: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
-    label_names: tuple[str, ...] = ()
+    all_labels: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def label_names(self) -> tuple[str, ...]:
+        """Those of all its labels."""
+        return tuple(self.all_labels)
 
 
 class Step(NamedTuple):
@@ -61,7 +66,7 @@ def get(name: str) -> Image:
         tuple(found["RootFS"].get("Layers") or ()),
         tuple(found.get("RepoDigests") or ()),
         tuple(one.partition("=")[0] for one in config.get("Env") or ()),
-        tuple(config.get("Labels") or ()),
+        config.get("Labels") or {},
     )
 
 

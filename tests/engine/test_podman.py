@@ -1,0 +1,102 @@
+"""A bundle made by Docker, on a machine that has Podman, no Docker daemon and no router."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import tunnel
+from citadelle.deploy import images
+from citadelle.prove.audit.run import FAILURES
+from tests.engine import _bundles
+from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
+from tests.machine import PLUGGED, Machine
+from tests.machines._laboratory import OPERATOR, Laboratory
+from tests.machines._server import DOCKER_DAEMON, system
+
+FOLDER = Path("/var/lib/citadelle-podman")
+BACK_SECONDS = 300
+
+
+@pytest.fixture(scope="session")
+def server(sender, bundle):
+    """With the bundle installed."""
+    lab = Laboratory(FOLDER, {"seul": DOCKER_DAEMON}, system(sender.settings))
+    try:
+        found = lab.hosts["seul"]
+        shutil.copytree(DIST / Path(bundle).relative_to(PLUGGED), f"/proc/{found.pid}/root{bundle}")
+        _bundles.install(found, bundle)
+        yield found
+    finally:
+        lab.stop()
+
+
+def failed_controls(server):
+    """Return what the audit sees for each control that fails."""
+    print(server.run(f"{TARGET}/bootstrap", "invoke", "audit").stdout)
+    verdicts = json.loads(server.sh(f"cd {TARGET}/reports; cat audit.json; rm audit.json"))[
+        "verdicts"
+    ]
+    return {one["identifier"]: one["seen"] for one in verdicts if one["state"] in FAILURES}
+
+
+def test_up(server):
+    """By the README's command; nothing is left to do."""
+    assert "Image de base" not in invoke(server, "certs", "up")
+    assert json.loads(invoke(server, "plan", "--json"))["actions"] == []
+    assert "citadelle-pg1" in server.sh("podman ps --format '{{.Names}}'").split()
+
+
+def test_layers(server):
+    """The tests of each component, unchanged."""
+    said(server, f"{TARGET}/bootstrap", "nox", "-s", "etcd", "patroni", "haproxy")
+
+
+def test_no_way_out(server):
+    """Podman masquerades HAProxy's network: without our table, a neighbour answers it."""
+    call = f"podman exec citadelle-haproxy1 timeout 2 bash -c '</dev/tcp/{OPERATOR}/1'"
+    assert server.run("sh", "-c", call).returncode == 124
+
+    server.sh("systemctl stop citadelle-reseau; nft flush chain inet citadelle_ponts passage")
+    try:
+        assert "refused" in server.run("sh", "-c", call).stdout
+        assert failed_controls(server).keys() == {"CT-14", "CT-15"}
+    finally:
+        server.sh("systemctl start citadelle-reseau")
+
+
+def test_reboot(server):
+    """Podman itself would start nothing; afterwards, no control fails."""
+
+    def unhealthy():
+        done = server.run(f"{TARGET}/bootstrap", "invoke", "status")
+        return done.stdout if done.returncode else None
+
+    server.reboot()
+
+    wait_until(unhealthy, "Cluster de retour", BACK_SECONDS, poll=5)
+    assert failed_controls(server) == {}
+
+
+def test_destroy(server):
+    """A network's holder goes after those that have joined it."""
+    invoke(server, "destroy", "--yes")
+
+    assert server.sh("podman ps --all --quiet; podman volume ls --quiet") == ""
+
+
+def test_its_bundle_installs_on_docker(sender, server):
+    """Under the names that Docker looks for."""
+    stages = {stage: images.name(sender.topology, stage) for stage in images.STAGES}
+    for stage, name in stages.items():
+        server.sh(f"podman tag {images.shipped(stage)} {name}")
+    bundle = _bundles.export(sender, "podman", server, tunnel.PODMAN)
+    receiver = Machine(DIST, STATE / "de-podman")
+    try:
+        receiver.start_engine()
+        _bundles.install(receiver, bundle)
+        assert "du bundle" in invoke(receiver, "certs", "build")
+    finally:
+        receiver.stop()

@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import tunnel
-from citadelle.deploy import images
+from citadelle.deploy import debian, images
 from citadelle.prove.audit.run import FAILURES
 from tests.engine import _bundles
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
@@ -89,8 +89,8 @@ def test_destroy(server):
 
 def test_its_bundle_installs_on_docker(sender, server):
     """Under the names that Docker looks for."""
-    stages = {stage: images.name(sender.topology, stage) for stage in images.STAGES}
-    for stage, name in stages.items():
+    names = {stage: images.name(sender.topology, stage) for stage in images.STAGES}
+    for stage, name in (names | {"base": debian.base_image(sender.settings)}).items():
         server.sh(f"podman tag {images.shipped(stage)} {name}")
     bundle = _bundles.export(sender, "podman", server, tunnel.PODMAN)
     receiver = Machine(DIST, STATE / "de-podman")

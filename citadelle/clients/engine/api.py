@@ -62,19 +62,21 @@ def _connected(machine: Machine, seconds: float) -> Iterator[socket.socket]:
             relay.kill()
 
 
+@contextmanager
 def send(
     link: socket.socket, path: str, body: Json | None = None, **headers: str
-) -> http.client.HTTPResponse:
-    """Send a GET, or a POST with a body; return the response unless it is a refusal."""
+) -> Iterator[http.client.HTTPResponse]:
+    """Send a GET, or a POST with a body; yield the response unless it is a refusal."""
     client = http.client.HTTPConnection("engine")
     client.sock = link
     method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
     client.request(method, path, content, {"Content-Type": "application/json", **headers})
-    response = http.client.HTTPResponse(link)
-    response.begin()
-    if response.status < http.client.MULTIPLE_CHOICES:
-        return response
-    said = response.read().decode(errors="replace").strip()
+    with http.client.HTTPResponse(link) as response:
+        response.begin()
+        if response.status < http.client.MULTIPLE_CHOICES:
+            yield response
+            return
+        said = response.read().decode(errors="replace").strip()
     with suppress(ValueError, KeyError, TypeError):
         said = json.loads(said)["message"]
     kind = MissingError if response.status == http.client.NOT_FOUND else CitadelleError

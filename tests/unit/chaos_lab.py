@@ -7,6 +7,9 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
@@ -79,7 +82,7 @@ def result(
 class Engine:
     """Stands in for ``docker``: notes every command, knows the state of each container."""
 
-    def __init__(self, **states: dict[str, Any]) -> None:
+    def __init__(self, **states: str) -> None:
         self.states = states  # by container without the cluster's name, "-" written "_"
         self.commands: list[tuple[str, ...]] = []
         self.refused: tuple[str, ...] = ()  # words of commands that fail
@@ -100,17 +103,26 @@ class Engine:
         """Note a command run inside a container."""
         return self.docker("exec", container, *argv, **options)
 
-    where = staticmethod(engine.where)
+    def install(self, monkeypatch: pytest.MonkeyPatch) -> Engine:
+        """Answer in place of the real one; the certificates are not looked at."""
+        monkeypatch.setattr(engine.cli, "docker", self.docker)
+        monkeypatch.setattr(engine, "execute", self.execute)
+        monkeypatch.setattr(engine, "names", self.names)
+        monkeypatch.setattr(engine.containers, "get", self.get)
+        monkeypatch.setattr(engine.system, "has_selinux", lambda _: False)
+        monkeypatch.setattr(pki, "fingerprint", lambda _home: "ca")
+        return self
 
     def names(self, _kind: str, **labels: str) -> list[str]:
         """Return the containers that carry a label of delay lines."""
-        return self.lines.get(labels["line"], [])
+        return self.lines.get(labels.get("line", ""), [])
 
-    def inspect(self, _kind: str, name: str) -> list[dict[str, Any]]:
+    def get(self, name: str) -> engine.Container:
         """Return the state of one container; running unless told otherwise."""
         short = CLUSTER.topology.short(name).replace("-", "_")
-        usual = {"Running": True, "Paused": False, "Status": "running"}
-        return [{"State": usual | self.states.get(short, {}), "Image": "sha256:image"}]
+        return engine.Container(
+            name, image_id="sha256:image", status=self.states.get(short, "running")
+        )
 
     def verbs(self) -> list[tuple[str, ...]]:
         """Return each command's verb and last argument, the cluster's name left out."""

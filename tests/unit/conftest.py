@@ -27,6 +27,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+@pytest.fixture(autouse=True)
+def _no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a call that no test has replaced away from this machine's engine."""
+    monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent")
+
+
 @pytest.fixture(scope="session")
 def write_golden(pytestconfig: pytest.Config) -> bool:
     """Tell whether golden files are to be written instead of compared."""

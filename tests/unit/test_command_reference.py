@@ -22,6 +22,8 @@ puis les autres choix.
 Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un défaut est trouvé,
 2 si la demande est refusée ou si la machine n'est pas prête, et 130 après Ctrl-C.
 """
+# Before any test runs: Invoke empties the help of a task as it reads it.
+HELP = {name: {**namespace[name].help} for name in namespace.task_names}
 PROFILES = "simple mixte"
 CHOICES = {
     "airgap.rpms": {"el": "8 9 10", "arch": "x86_64 aarch64"},
@@ -53,6 +55,7 @@ def option(task, argument):
 def entry(name: str) -> str:
     """Return the line of a task, under the short name that operators type if it has one."""
     task = namespace[name]
+    task.help = {**HELP[name]}
     usual = min([name, *namespace.task_names[name]], key=len)
     summary = (inspect.getdoc(task) or "").partition("\n")[0]
     options = (option(name, argument) for argument in task.get_arguments())

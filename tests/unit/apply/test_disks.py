@@ -72,10 +72,11 @@ def test_images_without_python_are_upgraded_first(ready, monkeypatch):
     """Those of an earlier release cannot look at a disk: the refusal says what to do."""
 
     def docker(*argv, **_):
-        if argv[0] == "run":
-            raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
-        return {("image", "ls"): "0123456789ab", ("volume", "ls"): ""}[argv[:2]]
+        assert argv[0] == "run"
+        raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
 
+    monkeypatch.setattr(engine.images, "identifiers", lambda *_: {"citadelle/pod:a": "sha256:1"})
+    monkeypatch.setattr(engine.api, "listed", lambda *_: [])
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
         disks.check(factory.cluster(ready.home, **DISKS))

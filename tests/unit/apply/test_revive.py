@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,13 +20,9 @@ from tests.unit import factory
 TOPOLOGY = factory.topology()
 
 
-def container(status_: str, error: str = "", *, policy: str = "unless-stopped") -> dict[str, Any]:
+def container(status_: str, error: str = "", *, policy: str = "unless-stopped") -> engine.Container:
     """Return what the engine shows of a container."""
-    state = {"Status": status_, "Error": error, "Health": {"Status": "healthy"}}
-    check = {"Healthcheck": {"Test": ["CMD", "verifie"]}}
-    state["StartedAt"] = "2026-01-01T00:00:00.123456789Z"
-    host = {"RestartPolicy": {"Name": policy}, "NetworkMode": "none"}
-    return {"Id": "5f", "State": state, "HostConfig": host, "Config": check}
+    return engine.Container("", "5f", status=status_, error=error, restart_policy=policy)
 
 
 REFUSAL = "cannot join network of a non running container: 5f"
@@ -37,7 +33,7 @@ LOST = container("exited", REFUSAL, policy="no")
 class Engine:
     """The engine's containers; it refuses to start those in ``broken``."""
 
-    def __init__(self, *broken: str, **states: dict[str, Any]) -> None:
+    def __init__(self, *broken: str, **states: engine.Container) -> None:
         names = {name.replace("_", "-"): state for name, state in states.items()}
         self.states = dict.fromkeys(NAMES, RUNNING) | names
         self.broken = broken
@@ -48,28 +44,28 @@ class Engine:
         """As engine.names."""
         return [TOPOLOGY.container(name) for name in self.states]
 
-    def inspect(self, _kind: str, *names: str) -> list[dict[str, Any]]:
-        """As engine.api.inspect."""
-        return [{"Name": f"/{n}", **self.states[TOPOLOGY.short(n)]} for n in names]
+    def find(self, *names: str) -> list[engine.Container]:
+        """As engine.containers.find."""
+        return [replace(self.states[TOPOLOGY.short(n)], name=n) for n in names]
 
     def execute(self, _container: str, *_check: str, seconds: float) -> str:
         """As engine.execute: who is not well fails its own check."""
         raise CitadelleError(f"pas en {seconds} s")
 
-    def docker(self, order: str, container: str) -> str:
-        """As engine.cli.docker."""
+    def start(self, container: str) -> None:
+        """As engine.containers.start."""
         name = TOPOLOGY.short(container)
-        assert order == "start"
         if name in self.broken:
             raise CitadelleError("port is already allocated")
         self.started.append(name)
         self.states[name] = self.after
-        return ""
 
 
 def run(monkeypatch: pytest.MonkeyPatch, home: Home, fake: Engine) -> list[str]:
     """Run `start` on these containers; return what it leaves."""
-    for name in ("names", "inspect", "execute", "docker"):
+    for name in ("find", "start"):
+        monkeypatch.setattr(engine.containers, name, getattr(fake, name))
+    for name in ("names", "execute"):
         monkeypatch.setattr(engine, name, getattr(fake, name))
     monkeypatch.setattr(pki, "fingerprint", lambda _home: "ca")
     monkeypatch.setattr(revive, "HEALTHY_SECONDS", 0)
@@ -130,7 +126,7 @@ def test_lost_site_stays(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
 def test_silent_machine_is_told(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     """What it has does not run for all that we know: the command did not do its work."""
     fake = Engine(pg3_gw=FAILED)
-    found = {TOPOLOGY.short(c["Name"]): c for c in fake.inspect("", *fake.names(""))}
+    found = {TOPOLOGY.short(c.name): c for c in fake.find(*fake.names(""))}
     monkeypatch.setattr(containers, "look", lambda _: (found, {"srv2": "srv2 ne répond pas"}))
 
     with pytest.raises(CitadelleError, match="srv2 ne répond pas : rien n'y a été relancé"):
@@ -151,9 +147,7 @@ def test_one_that_does_not_start_holds_no_other(
 ) -> None:
     """The others run; the engine's reason is told, and what is late beside it."""
     fake = Engine("haproxy1", haproxy1=FAILED, pg3_gw=FAILED)
-    sick = container("running")
-    sick["State"]["Health"]["Status"] = "unhealthy"
-    fake.after = sick
+    fake.after = replace(RUNNING, health="unhealthy", health_check=("verifie",))
 
     with pytest.raises(CitadelleError) as told:
         run(monkeypatch, home, fake)

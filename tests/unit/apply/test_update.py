@@ -15,7 +15,6 @@ from citadelle.clients import engine
 from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
 from citadelle.deploy.packages import Newer, Package
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -24,7 +23,7 @@ CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
 FIX = Newer("curl", CURL.version, "8.14.1-2+deb13u7", security=True)
 PATRONI = Package("pypi", "patroni", "4.1.4")
 # A container that runs; what the engine says of it that matters here.
-RUNNING = {"etcd1": {"Config": {"Image": f"citadelle/etcd:{OLD}"}, "Image": "sha256:old"}}
+RUNNING = {"etcd1": engine.Container("etcd1", image=f"citadelle/etcd:{OLD}", image_id="sha256:old")}
 
 
 def names(tag: str, repository: str = "citadelle") -> dict[str, str]:
@@ -165,16 +164,14 @@ def test_only_unused_images_of_this_cluster_go(
 ) -> None:
     """Not those in force, not one that a container still runs; the bundle's, with ours."""
     asked: list[tuple[str, ...]] = []
-
-    def docker(*argv: str, **_: Machine) -> str:
-        asked.append(argv)
-        return "citadelle/pg:vieux\n" if argv[0] == "ps" else ""
-
+    user = engine.Container("pg1", image="citadelle/pg:vieux")
     own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(bundled, "before", lambda old: [f"bundle de {one}" for one in old])
-    monkeypatch.setattr(engine, "names", lambda *_, **__: own)
-    monkeypatch.setattr(engine.cli, "docker", docker)
+    rows = [{"Id": name, "RepoTags": [name], "Created": 0} for name in own]
+    monkeypatch.setattr(engine.api, "listed", lambda *_, **__: rows)
+    monkeypatch.setattr(engine.containers, "everything", lambda _: [user])
+    monkeypatch.setattr(engine.cli, "docker", lambda *argv: asked.append(argv))
     removed = update.remove_old(ready)
 
     assert removed == ["citadelle/etcd:vieux", "bundle de citadelle/etcd:vieux"]
@@ -188,10 +185,12 @@ def test_image_of_the_keeper_stays(
     """The engine would refuse to remove it; a second name of the one in force can go."""
     tags = {"courant": "bbb", "pareil": "bbb", "vieux": "aaa"}
     pods = {f"citadelle/pod:{tag}": identifier for tag, identifier in tags.items()}
-    said = {"ps": kept, "image": "\n".join(map(" ".join, pods.items()))}
+    keeper = engine.Container("garde", image=kept, image_id=kept)
+    monkeypatch.setattr(engine.containers, "everything", lambda _: [keeper])
+    monkeypatch.setattr(engine.images, "identifiers", lambda *_: pods)
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(bundled, "before", lambda _: [])
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
-    monkeypatch.setattr(engine.cli, "docker", lambda word, *_, **__: said[word])
+    monkeypatch.setattr(engine.cli, "docker", lambda *_: "")
 
     assert [*map(images.tag_of, update.remove_old(ready))] == gone.split()

@@ -9,7 +9,7 @@ import pytest
 from citadelle.apply import applied
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import etcd_users
+from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, image_build, images, shipping
 from citadelle.model.cluster import Cluster
@@ -23,7 +23,7 @@ def test_cluster_that_another_operator_changed(
     ready: Cluster, monkeypatch: pytest.MonkeyPatch, refuses: bool, major: str, said: str
 ) -> None:
     """Before anything of this older .env is delivered."""
-    container = {"State": {"Status": "running"}}
+    container = engine.Container("pg1-net", status="running")
     monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(etcd_users, "refuses_root", lambda *_: refuses)
     monkeypatch.setattr(applied, "read", lambda _: None)
@@ -36,10 +36,11 @@ def test_cluster_that_another_operator_changed(
 def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another workstation has made them; those of its earlier versions are not wanted."""
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
-    container = {"Config": {"Image": made}}
+    container = engine.Container("pg1-net", image=made)
     monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(images, "known", lambda: {old})
     monkeypatch.setattr(image_build, "owned", lambda *_: [made, old, "citadelle/tools:a"])
+    monkeypatch.setattr(shipping, "contents", lambda *_: {})
     taken: list[object] = []
     monkeypatch.setattr(shipping, "take", lambda names, *_: taken.extend(names))
     image_build.take_running(ready, Steps())

@@ -13,14 +13,7 @@ from citadelle.model.located import HERE, Located, Machine
 
 SRV1, SRV2 = Machine("srv1", ssh="srv1"), Machine("srv2", ssh="srv2")
 PG1, PG2, HA2 = Located("c-pg1", SRV1), Located("c-pg2", SRV2), Located("c-haproxy2", SRV2)
-# Repeats what it is told; asked to inspect, says the name of each thing, as the engine does.
-DOCKER = """#!/usr/bin/env python3
-import json, sys
-if "inspect" in sys.argv:
-    print(json.dumps([{"Name": name} for name in sys.argv[sys.argv.index("inspect") + 1 :]]))
-else:
-    print(*sys.argv[1:])
-"""
+DOCKER = '#!/bin/sh\necho "$@"\n'
 # Presses Ctrl-C, and takes longer than the quarter of a second that subprocess.run would wait.
 COMPOSE = """#!/usr/bin/env python3
 import os, pathlib, signal, sys, time
@@ -42,7 +35,8 @@ def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program.write_text(DOCKER)
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(tunnel, "path", lambda machine: Path("/s") / machine.name)
+    monkeypatch.setattr(tunnel, "path", lambda machine, _: Path("/s") / machine.name)
+    monkeypatch.setattr(tunnel, "engine", lambda _: tunnel.DOCKER)
 
 
 def test_here() -> None:
@@ -71,15 +65,19 @@ def test_several_are_no_single_command() -> None:
         engine.cli.command("logs", PG1, PG2)
 
 
-def test_inspect_keeps_the_order() -> None:
+def test_inspect_keeps_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Callers match names with what they get."""
     names = [PG2, "c-tools", PG1, HA2]
+    monkeypatch.setattr(engine.api, "call", lambda machine, path, **_: {path: machine})
 
-    assert [row["Name"] for row in engine.api.inspect("container", *names)] == names
+    assert engine.api.inspect("container", *names) == [
+        {f"/containers/{name}/json": engine.where(name)} for name in names
+    ]
 
 
-def test_names_know_their_machine() -> None:
+def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is listed can be acted on."""
+    monkeypatch.setattr(engine.api, "listed", lambda *_: [{"Name": "c_data"}])
     found = engine.names("volume", [SRV1, SRV2], cluster="c")
 
     assert {word.machine for word in found if isinstance(word, Located)} == {SRV1, SRV2}

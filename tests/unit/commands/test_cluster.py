@@ -60,14 +60,14 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
     """An endpoint that the engine forgot keeps a network; the data and secrets go all the same."""
     there = {"container": ["pg1"], "network": ["pg", "dcs"], "volume": ["data-pg1"]}
 
-    def docker(kind: str, _rm: str, *argv: str, **_: object) -> str:
+    def remove(kind: str, *argv: str) -> None:
         there[kind] = [name for name in there[kind] if name not in argv or name == "pg"]
         if "pg" in argv:
             raise CitadelleError("docker network rm a échoué : pg has active endpoints")
-        return ""
 
     monkeypatch.setattr(engine, "names", lambda kind, **_: there[kind])
-    monkeypatch.setattr(engine.cli, "docker", docker)
+    monkeypatch.setattr(engine, "remove", remove)
+    monkeypatch.setattr(engine.volumes, "find", lambda *_, **__: [])
     with pytest.raises(
         removal.NetworksLeftError, match=r"3 objets supprimés ; restent : pg \(docker"
     ):

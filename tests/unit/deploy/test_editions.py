@@ -11,6 +11,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
+from citadelle.clients.engine.images import Image
 from citadelle.deploy import bundled, debian, image_build, images
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
@@ -28,6 +29,7 @@ def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(image_build, "WHEELS", tmp_path / "wheels")
     monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
     monkeypatch.setattr(debian, "identity", lambda _: "base@sha256:1")
+    monkeypatch.setattr(engine.api, "inspect", lambda *_, **__: [{}])  # no name is taken
     return path
 
 
@@ -101,7 +103,7 @@ def test_new_images_are_in_force_at_the_end(
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", lambda *_: set())
-    monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv)))
+    monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv) + " "))
     image_build.renew(ready, Steps())
     new = edition.read_text()
 
@@ -137,10 +139,9 @@ def test_failed_build_changes_nothing(
 def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that ours were made from; not what the last bundle has brought again."""
     kept, gone = images.shipped("pod", LATER), images.shipped("pod", EARLIER)
-    labelled = [{"Config": {"Labels": {"fr.citadelle.bundle": "sha256:1"}}}]
-    monkeypatch.setattr(engine.api, "inspect", lambda *_: labelled)
-    listing = f"{kept} sha256:1\n{gone} sha256:1\nautre:1 sha256:2\n"
-    monkeypatch.setattr(engine.cli, "docker", lambda *_: listing)
+    monkeypatch.setattr(engine.images, "get", lambda _: Image("sha256:3", {"bundle": "sha256:1"}))
+    listing = {kept: "sha256:1", gone: "sha256:1", "autre:1": "sha256:2"}
+    monkeypatch.setattr(engine.images, "identifiers", lambda: listing)
     bundled.CARRIED.write_text(json.dumps({kept: "sha256:1"}))
 
     assert bundled.before(["citadelle/pod:vieux"]) == [gone]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import date
+from datetime import date, datetime
 from pathlib import Path
 
 import pytest
@@ -11,6 +11,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
+from citadelle.clients.engine.images import Step
 from citadelle.deploy import freshness
 
 # As `docker image history` tells it: labels put today on layers that the builder had kept.
@@ -23,17 +24,23 @@ LAYERS = """\
 RECENT = "2026-12-01T08:00:00+00:00 RUN /bin/sh -c apt-get update # buildkit\n"
 
 
+def steps(text: str) -> list[Step]:
+    """Return such a history as the interface gives it."""
+    rows = (line.split(" ", 1) for line in text.splitlines())
+    return [Step(datetime.fromisoformat(moment), command, 0) for moment, command in rows]
+
+
 @pytest.fixture
 def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
     """Return an empty home, and have two images known to the engine."""
     layers = {"ancienne": LAYERS, "récente": RECENT}
 
-    def docker(*argv: str) -> str:
-        if argv[-1] not in layers:
+    def history(name: str) -> list[Step]:
+        if name not in layers:
             raise CitadelleError("No such image")
-        return layers[argv[-1]]
+        return steps(layers[name])
 
-    monkeypatch.setattr(engine.cli, "docker", docker)
+    monkeypatch.setattr(engine.images, "history", history)
     freshness._made.cache_clear()
     (tmp_path / "build").mkdir()
     return Home(tmp_path)
@@ -77,7 +84,7 @@ def test_remembered_images_are_not_asked_again(home, monkeypatch):
     freshness.remember(home, {"ancienne", "effacée"})
     freshness._made.cache_clear()
     asked = []
-    monkeypatch.setattr(engine.cli, "docker", lambda *argv: asked.append(argv[-1]) or RECENT)
+    monkeypatch.setattr(engine.images, "history", lambda name: asked.append(name) or steps(RECENT))
 
     assert freshness.as_of(home, {"ancienne", "effacée"}) == date(2026, 11, 3)
     assert asked == ["effacée"]

@@ -13,6 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
+from citadelle.clients.engine.images import Image
 from citadelle.deploy import bundled, debian, image_build, images
 from tests.unit import factory
 
@@ -84,7 +85,7 @@ def test_base_that_is_not_pinned_is_told(
 ) -> None:
     """With the line that pins it; an image of this machine alone has none."""
     monkeypatch.setattr(
-        engine.api, "inspect", lambda *_: [{"Id": "sha256:1", "RepoDigests": digests}]
+        engine.images, "get", lambda _: Image("sha256:1", registry_digests=(*digests,))
     )
     assert debian.base_image(factory.topology(BASE_IMAGE=name).settings) == name
 
@@ -96,15 +97,17 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return the names given to images, by an engine that has one under the bundle's name."""
     told: list[str] = []
     image = images.shipped("pod")
+    found = {"Id": "sha256:1", "Config": {}, "RootFS": {}}
 
-    def docker(*argv: str, stdin: bytes | None = None) -> str:
+    def docker(*argv: str, **_: object) -> str:
         told.extend(word for word in argv if word.startswith("--tag="))
-        return image if argv[:2] == ("image", "ls") else ""
+        return ""
 
     monkeypatch.setattr(engine.cli, "docker", docker)
     monkeypatch.setattr(
-        engine.api, "inspect", lambda _, *names: [{"Id": "sha256:1"} for _ in names]
+        engine.api, "inspect", lambda _, name, **__: [found if name == image else {}]
     )
+    monkeypatch.setattr(engine.images, "identifiers", lambda *_: {image: "sha256:1"})
     monkeypatch.setattr(image_build, "_labels", lambda *_: {})
     monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
     return told

@@ -100,7 +100,7 @@ def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_record_names_image_and_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Enough to say later what a container ran, when its image is gone."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: LISTING)
-    monkeypatch.setattr(engine.api, "inspect", lambda *_: [{"Id": "sha256:abc"}])
+    monkeypatch.setattr(engine.images, "get", lambda _: engine.images.Image("sha256:abc"))
     packages.record(
         tmp_path / "paquets" / "etiquette.tsv", {"haproxy": "citadelle/haproxy:etiquette"}
     )

@@ -14,7 +14,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
-RUNNING = {"Config": {"Image": "citadelle/pod:ancien"}}
+RUNNING = engine.Container("citadelle-pg1-net", image="citadelle/pod:ancien")
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def test_new_workstation_takes_those_that_run(
 ) -> None:
     """Its own files are newer: their images are nowhere yet."""
     monkeypatch.setattr(engine, "names", lambda *_, **__: ["citadelle-pg1-net"])
-    monkeypatch.setattr(engine.api, "inspect", lambda *_: [RUNNING])
+    monkeypatch.setattr(engine.containers, "find", lambda *_: [RUNNING])
 
     assert compose.image(cluster, "log") == "citadelle/log:ancien"
 

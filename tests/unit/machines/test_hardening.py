@@ -27,7 +27,7 @@ from tests.unit import factory
 )
 def test_modules(facts, said):
     """Refused only where one could not be loaded."""
-    assert [said in one for one in hardening.blocking(facts, {})] == [True] * bool(said)
+    assert [said in one for one in hardening.blocking(facts)] == [True] * bool(said)
 
 
 @pytest.mark.parametrize(

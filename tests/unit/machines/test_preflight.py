@@ -35,7 +35,7 @@ def place(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ho
     volumes = {"volume": ["citadelle_data-pg1"]}
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(engine, "names", lambda kind, **_: volumes.get(kind, []))
-    monkeypatch.setattr(engine.cli, "docker", lambda *_, **_k: "")
+    monkeypatch.setattr(engine.api, "listed", lambda *_, **_k: [])
     monkeypatch.setattr(preflight, "_resources", lambda _: ())
     monkeypatch.setattr(preflight, "_unfit", lambda *_: ())
     return home

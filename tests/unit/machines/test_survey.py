@@ -10,17 +10,18 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle.clients import engine, ssh
+from citadelle.clients.engine.system import Info
 from citadelle.machines import survey
 from citadelle.machines.survey import Survey
 from citadelle.model.located import HERE, Machine
 
-INFO = {"ServerVersion": "20.10.24+dfsg1", "MemoryLimit": True, "PidsLimit": True}
+INFO = Info("Docker", "20.10.24+dfsg1")
 FACTS = {
     "memory": ["4000000"],
     "disk": ["9000000"],
     "forwards": ["1"],
     "address": ["127.0.0.1", "192.0.2.11"],
-    "engine": ["/usr/sbin/dockerd"],
+    "engine": ["Docker"],
     "port": ["0016"],
 }
 SOUND = Survey(Machine("srv1", address="192.0.2.11"), FACTS, 0.0, INFO)
@@ -33,7 +34,7 @@ def facts(**changes: list[str]) -> Survey:
 
 def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
     """At this machine, by what every distribution has."""
-    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: '{"ServerVersion": "29.0"}')
+    monkeypatch.setattr(engine.system, "info", lambda _: INFO)
     with socket.create_server(("127.0.0.1", 0)) as server:
         seen = survey.look(HERE)
         assert server.getsockname()[1] in seen.ports
@@ -63,13 +64,16 @@ def test_sound() -> None:
     ("seen", "said"),
     [
         (dataclasses.replace(SOUND, ahead=-2.04), "horloge : 2,0 s de retard"),
-        (dataclasses.replace(SOUND, engine=INFO | {"ServerVersion": "19.03.1"}), "Docker 19.03.1 "),
-        (dataclasses.replace(SOUND, engine=INFO | {"MemoryLimit": False}), "n'est pas bornée"),
+        (dataclasses.replace(SOUND, engine=Info("Docker", "19.03.1")), "Docker 19.03.1 "),
+        (
+            dataclasses.replace(SOUND, engine=Info("Docker", "29.0", limits=False)),
+            "n'est pas bornée",
+        ),
         (facts(forwards=["0"]), "net.ipv4.ip_forward = 0"),
         (facts(address=["127.0.0.1"]), "192.0.2.11 n'est pas une de ses adresses"),
-        (dataclasses.replace(SOUND, engine={}), "Docker ne répond pas"),
-        (dataclasses.replace(facts(engine=[]), engine={}), "pas de Docker"),
-        (dataclasses.replace(facts(closed=["dba"]), engine={}), "« dba » n'a pas accès à Docker"),
+        (dataclasses.replace(SOUND, engine=None), "Docker ne répond pas"),
+        (dataclasses.replace(facts(engine=[]), engine=None), "pas de Docker"),
+        (dataclasses.replace(facts(closed=["dba"]), engine=None), "« dba » n'a pas accès à Docker"),
     ],
 )
 def test_problem(seen: Survey, said: str) -> None:

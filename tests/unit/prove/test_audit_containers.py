@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import copy
 from datetime import timedelta
+from itertools import cycle
 from typing import Any
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
+from citadelle.clients.engine import security
+from citadelle.clients.engine.api import Json
+from citadelle.clients.engine.images import Image
 from citadelle.deploy import freshness
 from citadelle.prove.audit import confinement, containers, fleet
-from citadelle.prove.audit.confinement import Inspect, Rule
+from citadelle.prove.audit.confinement import Rule
 from citadelle.prove.audit.rights import Expected, expected
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
@@ -36,15 +40,31 @@ RULES: tuple[Rule, ...] = (
     confinement.logging,
     confinement.image,
 )
+MOMENT = "2026-01-01T00:00:00.123456789Z"
+ATTACHED = {"IPAddress": "192.0.2.8"}
 every_container = pytest.mark.parametrize("name", ROWS)
 
 
-def sound(row: Expected) -> Inspect:
+def sound(row: Expected) -> Json:
     """Return what the engine says of a container that is as it must be."""
     name = TOPOLOGY.settings.cluster_name
     ports = {f"{p}/tcp": [{"HostIp": h, "HostPort": str(at)}] for p, h, at in row.ports}
     own = f"{name}_{sorted(row.networks)[0]}" if row.networks else ""
     return {
+        "Id": f"id-{row.name}",
+        "Name": f"/{TOPOLOGY.container(row.name)}",
+        "Image": "sha256:abc",
+        "Created": MOMENT,
+        "ProcessLabel": "",
+        "State": {
+            "Status": "running",
+            "StartedAt": MOMENT,
+            "FinishedAt": "0001-01-01T00:00:00Z",
+            "Pid": 12,
+            "ExitCode": 0,
+            "Error": "",
+            "OOMKilled": False,
+        },
         "Config": {
             "User": row.rights.account,
             "Image": row.image,
@@ -85,15 +105,15 @@ def sound(row: Expected) -> Inspect:
             for n, at, rw in row.mounts
         ],
         "NetworkSettings": {
-            "Networks": {f"{name}_{network}": {} for network in row.networks},
+            "Networks": {f"{name}_{network}": ATTACHED for network in row.networks},
             "Ports": ports,
         },
     }
 
 
-def said(row: Expected, found: Inspect) -> list[str]:
+def said(row: Expected, found: Json) -> list[str]:
     """Return what all rules say."""
-    return [fault for rule in RULES for fault in rule(row, found)]
+    return [fault for rule in RULES for fault in rule(row, security.parse(found))]
 
 
 @every_container
@@ -149,7 +169,7 @@ DOCTORED: dict[str, tuple[str, Any, str]] = {
     "graphics card": ("HostConfig.DeviceRequests", [{"Driver": "nvidia"}], "DeviceRequests"),
     "a network more": (
         "NetworkSettings.Networks",
-        {"citadelle_pg": {}, "citadelle_pool": {}, "citadelle_front": {}, "bridge": {}},
+        dict.fromkeys(("citadelle_pg", "citadelle_pool", "citadelle_front", "bridge"), ATTACHED),
         "réseaux : bridge",
     ),
     "published everywhere": (
@@ -216,22 +236,20 @@ def test_pod_shares_its_own_network_only(name: str) -> None:
 
 def test_variable_s_value_is_not_shown() -> None:
     """What was put into the environment by mistake must not reach the report."""
-    found = {"Config": {"Env": ["JETON=valeur-secrete"], "Labels": None}}
+    found = sound(ROWS["pg1"])
+    found["Config"] |= {"Env": ["JETON=valeur-secrete"], "Labels": None}
 
-    assert "valeur-secrete" not in "".join(confinement.described(found))
+    assert "valeur-secrete" not in "".join(confinement.described(security.parse(found)))
 
 
 def test_network_modes_name_containers() -> None:
     """The engine gives identifiers, which change at each start."""
-    rows = (("12", "pg1-net", "citadelle_dcs"), ("34", "pg1", "container:12"))
-    items = [
-        {"Id": i, "Name": f"/{TOPOLOGY.container(name)}", "HostConfig": {"NetworkMode": mode}}
-        for i, name, mode in rows
-    ]
+    holder, joined = sound(ROWS["pg1-net"]), sound(ROWS["pg1"])
+    joined["HostConfig"]["NetworkMode"] = f"container:{holder['Id']}"
 
-    found = fleet.named(TOPOLOGY, items)
+    found = fleet.named(TOPOLOGY, [security.parse(holder), security.parse(joined)])
 
-    assert found["pg1"]["HostConfig"]["NetworkMode"] == "container:pg1-net"
+    assert found["pg1"].network_mode == "container:pg1-net"
 
 
 BASE = "debian@sha256:" + "1" * 64
@@ -250,12 +268,8 @@ def test_base_of_the_images(
     bases: list[str | None], conforming: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A name alone may have stood for anything on the day of the build."""
-
-    def inspect(_: str, *names: str) -> list[dict[str, Any]]:
-        labels = [{"fr.citadelle.base": base} if base else None for base in bases * len(names)]
-        return [{"Config": {"Labels": one}} for one in labels[: len(names)]]
-
-    monkeypatch.setattr(engine.api, "inspect", inspect)
+    found = cycle(Image("sha256:1", {"base": base} if base else {}) for base in bases)
+    monkeypatch.setattr(engine.images, "get", lambda _: next(found))
 
     assert containers._bases(factory.CLUSTER).ok is conforming
 
@@ -272,7 +286,7 @@ def test_images_left_behind_are_reported(
 ) -> None:
     """A hole that Debian has closed stays open for a month at most."""
     day = freshness.today() - timedelta(days=days)
-    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": {"Image": "sha256:abc"}})
+    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))})
     monkeypatch.setattr(freshness, "as_of", lambda *_: day)
 
     assert corrections() is right
@@ -280,7 +294,7 @@ def test_images_left_behind_are_reported(
 
 def test_images_of_unknown_age_are_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
     """One was removed while its container runs."""
-    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": {"Image": "sha256:abc"}})
+    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))})
     monkeypatch.setattr(freshness, "as_of", lambda *_: None)
     with pytest.raises(CitadelleError, match="inconnue"):
         corrections()

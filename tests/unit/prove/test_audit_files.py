@@ -225,7 +225,7 @@ def test_reader_sees_volumes_and_nothing_else(
     argv = files._reader(fresh(ready), [VOLUME], "tar", "-c")
     hard = {"--network=none", "--read-only", "--cap-drop=ALL", "--cap-add=DAC_READ_SEARCH"}
     mounts = [word for word in argv if word.startswith(("--mount", "--volume"))]
-    assert (hard - {*argv}, ["readonly" in mount for mount in mounts]) == (set(), [True])
+    assert (hard - {*argv}, [mount.endswith(":ro,nocopy") for mount in mounts]) == (set(), [True])
 
 
 def test_missing_volume_is_not_made(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
+from citadelle.clients.engine.networks import Network, parse
 from citadelle.model.networks import NETWORKS
 from citadelle.prove.audit import isolation
 from citadelle.prove.audit.rights import expected
@@ -15,19 +14,23 @@ TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")
 ROWS = {row.name: row for row in expected(TOPOLOGY)}
 
 
-def network(name: str) -> dict[str, Any]:
-    """Return what the engine says of a network that is as it must be."""
+def network(name: str, **changes: object) -> Network:
+    """Return what the engine says of a network that is as it must be, but for ``changes``."""
     front, out = name == isolation.PUBLISHED, name == isolation.OUTGOING
-    return {
+    row = {
+        "Id": "5f",
+        "Name": f"citadelle_{name}",
+        "Labels": None,
         "Driver": "bridge",
         "EnableIPv6": False,
         "Attachable": False,
         "Ingress": False,
         "Internal": not (front or out),
         "IPAM": {"Config": [{"Subnet": str(TOPOLOGY.subnets[name])}]},
-        "Options": {isolation.MASQUERADE: "false"} if front else {},
+        "Options": {"com.docker.network.bridge.enable_ip_masquerade": "false"} if front else {},
         "Containers": {"12": {"Name": "citadelle-pg1-net"}},
     }
+    return parse(row | changes)
 
 
 @pytest.mark.parametrize("name", NETWORKS)
@@ -49,7 +52,7 @@ def test_sound_network_is_silent(name: str) -> None:
 )
 def test_open_network_is_reported(name: str, key: str, value: object, words: str) -> None:
     """One property broken, and the rule says which."""
-    found = network(name) | {key: value}
+    found = network(name, **{key: value})
     assert any(words in f for f in isolation.network_faults(TOPOLOGY, name, found))
 
 
@@ -79,7 +82,7 @@ def test_trial_s_words_are_understood(words: str, out: bool) -> None:
 @pytest.mark.parametrize("name", [row.name for row in ROWS.values() if row.networks])
 def test_without_a_trial_an_open_network_is_reported(name: str) -> None:
     """On a machine with no neighbour that answers, the engine's flags decide."""
-    networks = {n: network(n) | {"Internal": False, "Options": {}} for n in NETWORKS}
+    networks = {n: network(n, Internal=False, Options={}) for n in NETWORKS}
     faults = list(isolation.unproven([ROWS[name]], networks))
     assert len(faults) == len(ROWS[name].networks - {isolation.OUTGOING})
 

@@ -63,8 +63,9 @@ def test_secret_in_a_description_turns_red(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
     """A variable of a container, as `docker inspect` shows it to all."""
-    described = '[{"Config": {"Env": ["PGPASSWORD=' + VALUE.decode() + '"]}}]'
-    monkeypatch.setattr("citadelle.clients.engine.cli.docker", lambda *_argv: described)
+    described = [{"Config": {"Env": [f"PGPASSWORD={VALUE.decode()}"]}}]
+    monkeypatch.setattr(engine.api, "inspect", lambda *_: described)
+    monkeypatch.setattr(engine.images, "history", lambda _: [])
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: ["objet"])
     assert f"{NAME} trouvé dans docker container inspect" in secrets._descriptions(cluster).seen
 
@@ -72,7 +73,8 @@ def test_secret_in_a_description_turns_red(
 def test_secret_in_a_process_turns_red(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
     """A command line is read by every account of the machine."""
     shown = "PID CMD\n1 psql password=" + VALUE.decode() + "\n=== lu /proc/1/environ\n"
-    monkeypatch.setattr("citadelle.clients.engine.cli.docker", lambda *_argv: shown)
+    monkeypatch.setattr(engine.containers, "processes", lambda _: "1 init")
+    monkeypatch.setattr(engine, "execute", lambda *_, **__: shown)
     assert f"{NAME} trouvé dans /proc de " in secrets._processes(cluster).seen
 
 
@@ -80,9 +82,8 @@ def test_hidden_first_process_is_not_clean(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
     """An environment that was not read is not declared free of secrets."""
-    monkeypatch.setattr(
-        "citadelle.clients.engine.cli.docker", lambda *_argv: "=== caché /proc/1/environ\n"
-    )
+    monkeypatch.setattr(engine.containers, "processes", lambda _: "1 init")
+    monkeypatch.setattr(engine, "execute", lambda *_, **__: "=== caché /proc/1/environ\n")
     with pytest.raises(CitadelleError, match="processus 1 illisible"):
         secrets._processes(cluster)
 

@@ -7,13 +7,10 @@ from typing import Any
 
 import pytest
 
-from citadelle import pki
 from citadelle.apply import etcd_member
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import confined, namespace
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import containers, faults_etcd, mend, processes
-from citadelle.prove.wan import line
+from citadelle.prove.chaos import containers, faults_etcd, mend
 from tests.laboratory import ETCD, PG
 from tests.unit import chaos_lab
 from tests.unit.factory import CLUSTER
@@ -22,23 +19,15 @@ ORDER = containers.order(CLUSTER.topology)
 FIRST, PEER, THIRD = (etcd_member.peer_url(CLUSTER.topology, node) for node in ETCD)
 
 
-def use(monkeypatch: pytest.MonkeyPatch, engine: chaos_lab.Engine) -> chaos_lab.Engine:
-    """Give every module that acts on the cluster this engine."""
-    for module in (confined, containers, etcd_member, line, namespace, processes):
-        monkeypatch.setattr(module, "engine", engine)
-    monkeypatch.setattr(pki, "fingerprint", lambda _home: "ca")
-    return engine
-
-
 @pytest.fixture
 def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
     """Return an engine whose containers all run."""
-    return use(monkeypatch, chaos_lab.Engine())
+    return chaos_lab.Engine().install(monkeypatch)
 
 
 def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
     """What an operator stopped on purpose stays stopped."""
-    engine = use(monkeypatch, chaos_lab.Engine(pg1={"Running": False}, pg2={"Running": False}))
+    engine = chaos_lab.Engine(pg1="exited", pg2="exited").install(monkeypatch)
     field = chaos_lab.field()
     field.touched = {"pg2"}
     containers.revive(field)
@@ -152,8 +141,8 @@ def test_mending_goes_on_past_a_failure(
     monkeypatch: pytest.MonkeyPatch, quorum: type[Quorum]
 ) -> None:
     """One container that is gone does not keep the others down."""
-    stopped = {name.replace("-", "_"): {"Running": False} for name in ORDER}
-    engine = use(monkeypatch, chaos_lab.Engine(**stopped))
+    stopped = {name.replace("-", "_"): "exited" for name in ORDER}
+    engine = chaos_lab.Engine(**stopped).install(monkeypatch)
     engine.refused = (CLUSTER.topology.container("etcd1"),)
     engine.said = {etcd_member.WAL: "0.wal", "qdisc": "[]"}
     problems = mend.everything(CLUSTER)

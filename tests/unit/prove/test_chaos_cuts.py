@@ -6,9 +6,8 @@ import json
 
 import pytest
 
-from citadelle import pki
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import confined, namespace
+from citadelle.clients import namespace
 from citadelle.model.networks import ATTACHED
 from citadelle.prove.chaos import cuts
 from citadelle.prove.wan import line, netem
@@ -38,16 +37,7 @@ def chain(text: str, name: str) -> str:
 @pytest.fixture
 def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
     """Return the engine that cuts talk to; the kernel has netem."""
-    found = chaos_lab.Engine()
-    use(found, monkeypatch)
-    return found
-
-
-def use(engine: chaos_lab.Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let everything that a cut uses talk to this engine; the certificates are not looked at."""
-    for module in (confined, line, namespace):
-        monkeypatch.setattr(module, "engine", engine)
-    monkeypatch.setattr(pki, "fingerprint", lambda _home: "ca")
+    return chaos_lab.Engine().install(monkeypatch)
 
 
 @every_table
@@ -146,8 +136,7 @@ def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
 
 def test_a_dead_container_has_no_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its namespace is gone, and the rules with it."""
-    engine = chaos_lab.Engine(haproxy1={"Running": False})
-    use(engine, monkeypatch)
+    engine = chaos_lab.Engine(haproxy1="exited").install(monkeypatch)
     field = chaos_lab.field()
     field.cut = {"haproxy1"}
     cuts.heal(field)

@@ -112,5 +112,7 @@ def _engine(
         return "\n".join(map(json.dumps, answers)) if argv[0] == "run" else ""
 
     monkeypatch.setattr(engine.cli, "docker", docker)
-    monkeypatch.setattr(engine.api, "inspect", lambda *_names: [{"Image": "sha256:image"}])
+    monkeypatch.setattr(
+        engine.containers, "get", lambda name: engine.Container(name, image_id="sha256:image")
+    )
     return commands

@@ -1,0 +1,78 @@
+"""One description for both engines, and one package that speaks to them."""
+
+import ast
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT
+from citadelle.clients.engine import compose, podman
+from citadelle.model import places
+from tests.several import SEVERAL
+from tests.unit.composed import SERVICES, composed
+
+
+def test_engine_of_a_machine():
+    """Each has its own, or none; an unknown one is refused."""
+    text = SEVERAL.replace("ssh: srv2,", "ssh: srv2, engine: Podman,")
+
+    assert [one.engine for one in places.parse(text).machines][1:] == ["podman", ""]
+    with pytest.raises(CitadelleError, match="« lxc » n'est ni docker ni podman"):
+        places.parse(text.replace("Podman", "lxc"))
+
+
+@pytest.mark.parametrize("for_podman", [False, True])
+def test_each_pod_has_its_selinux_level(for_podman):
+    """Its containers share Unix sockets, and keep their other options."""
+    services = compose.adapted(composed(), for_podman=for_podman, selinux=True)["services"]
+    levels = {}
+    for name, one in services.items():
+        mode, _, holder = one.get("network_mode", "").partition(":")
+        if mode == "service":
+            *others, levels[holder] = one["security_opt"]
+            assert others == SERVICES[name]["security_opt"]
+            assert levels[holder].startswith("label=level:s0:c")
+            assert levels[holder] in services[holder]["security_opt"]
+
+    assert len({*levels.values()}) == len(levels) > 1
+
+
+def test_plain_docker_has_the_model_as_it_is():
+    """Only YAML's anchors are left out."""
+    model = {key: value for key, value in composed().items() if not key.startswith("x-")}
+
+    assert compose.adapted(composed(), for_podman=False, selinux=False) == model
+
+
+@pytest.mark.parametrize(
+    ("mount", "from_root", "options"),
+    [
+        ("/tmp", False, "noexec"),
+        ("/tmp:exec", False, "exec"),
+        ("/tmp:mode=0700,uid=902,gid=902,size=1m", False, "mode=0700,size=1m,U,noexec"),
+        ("/tmp:mode=0700,uid=902", True, "mode=1777,noexec"),
+        ("/tmp:mode=0700", True, "mode=0700,noexec"),
+    ],
+)
+def test_tmpfs_of_podman(mount, from_root, options):
+    """What it would make writable by itself is closed, unless something is mounted there."""
+    assert sorted(podman.tmpfs([mount], ["/var/tmp"], from_root=from_root)) == [
+        "/run/secrets:ro,noexec,notmpcopyup",
+        "/run:ro,noexec,notmpcopyup",
+        f"/tmp:{options},notmpcopyup",
+    ]
+
+
+def test_only_clients_build_docker_commands():
+    """The audit prints one, for its reader to type."""
+    package = ROOT / "citadelle"
+    found = [
+        str(path.relative_to(package))
+        for path in package.rglob("*.py")
+        if not path.is_relative_to(package / "clients")
+        for node in ast.walk(ast.parse(path.read_bytes()))
+        if isinstance(node, ast.List | ast.Tuple) and node.elts
+        if getattr(node.elts[0], "value", None) == "docker"
+    ]
+
+    assert found == ["prove/audit/reads.py"]

@@ -33,6 +33,7 @@ def connection(machine: Machine, seconds: float) -> Iterator[socket.socket]:
         with _connected(machine, seconds) as link:
             yield link
     except (OSError, http.client.HTTPException) as error:
+        cli.client()  # that nothing is installed says more
         why = f"rien en {seconds:.0f} s" if isinstance(error, TimeoutError) else error
         advice = "invoke machines.check" if machine.ssh else "./bootstrap"
         raise CitadelleError(

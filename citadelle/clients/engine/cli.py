@@ -45,7 +45,7 @@ def command(*argv: str, on: Machine | None = None) -> list[str]:
         if machine.ssh or hosts.is_podman(machine)
         else []
     )
-    return [_client(), *host, *proxies.client_options(argv), *argv]
+    return [client(), *host, *proxies.client_options(argv), *argv]
 
 
 def options(**values: str | int | Sequence[str] | Mapping[str, str] | None) -> list[str]:
@@ -153,7 +153,7 @@ def _ended(
     return subprocess.CompletedProcess(argv, process.returncode, out, err)
 
 
-def _client() -> str:
+def client() -> str:
     """Return the path of the engine's command; CitadelleError when it is not installed."""
     path = shutil.which("docker")
     if path is None:

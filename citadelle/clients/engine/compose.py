@@ -92,7 +92,10 @@ class Project:
 
 
 def adapted(model: api.Json, *, for_podman: bool, selinux: bool) -> api.Json:
-    """Return the model as an engine needs it."""
+    """Return the model as an engine needs it.
+
+    The plan does not see this: a change here reaches a container when it is next replaced.
+    """
     services, networks = {}, model["networks"]
     for name, one in model["services"].items():
         holder = model["services"].get(_holder(one), {})

@@ -14,8 +14,8 @@ from citadelle.clients.engine import api, cli, hosts, images, podman
 from citadelle.model.located import HERE, Located, Machine
 
 NEVER = datetime.min.replace(tzinfo=UTC)
-# A stop's own delay comes on top.
-SECONDS = 300.0
+# For what does not wait for a program: an engine that takes longer must not delay a failover.
+SECONDS = 120.0
 
 
 class Port(NamedTuple):
@@ -132,7 +132,7 @@ def using(volume: str) -> list[str]:
     return [*named(api.listed("container", machine, {}, volume=[volume]), machine)]
 
 
-def _order(names: Iterable[str], *argv: str, seconds: float = SECONDS) -> None:
+def _order(names: Iterable[str], *argv: str, seconds: float = cli.PATIENCE_SECONDS) -> None:
     if names := [*names]:
         cli.docker(*argv, *names, seconds=seconds)
 
@@ -144,17 +144,22 @@ def start(*names: str) -> None:
 
 def stop(*names: str, grace: int = 0) -> None:
     """Stop them; killed after ``grace`` seconds, by default those of their definition."""
-    _order(names, "stop", *cli.options(time=grace), seconds=SECONDS + grace)
+    _order(
+        names,
+        "stop",
+        *cli.options(time=grace),
+        seconds=SECONDS + grace if grace else cli.PATIENCE_SECONDS,
+    )
 
 
 def restart(*names: str, grace: int = 0) -> None:
     """Stop and start each in turn."""
-    _order(names, "restart", *cli.options(time=grace), seconds=SECONDS + grace * len(names))
+    _order(names, "restart", *cli.options(time=grace))
 
 
 def kill(*names: str, signal: str = "") -> None:
     """Send SIGKILL, or another signal, to their first process."""
-    _order(names, "kill", *cli.options(signal=signal))
+    _order(names, "kill", *cli.options(signal=signal), seconds=SECONDS)
 
 
 def pause(*names: str) -> None:
@@ -169,7 +174,7 @@ def unpause(*names: str) -> None:
 
 def set_restart_policy(policy: str, *names: str) -> None:
     """Say whether the engine may start them again by itself."""
-    _order(names, "update", f"--restart={policy}")
+    _order(names, "update", f"--restart={policy}", seconds=SECONDS)
 
 
 def remove(*names: str) -> None:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import quote
 
 from citadelle.clients.engine import api, cli, hosts, proxies
 from citadelle.model.located import HERE, Located, Machine
@@ -93,7 +94,7 @@ def history(name: str) -> list[Step]:
             f"{row['CreatedBy']} {row['Comment']}",
             row["Size"],
         )
-        for row in api.call(hosts.where(name), f"/images/{name}/history")
+        for row in api.call(hosts.where(name), f"/images/{quote(name, safe='/:@')}/history")
     ]
 
 

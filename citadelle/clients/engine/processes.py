@@ -17,8 +17,6 @@ from citadelle.model.located import Machine
 # Before each piece of output: its stream, and its size (Engine API, « Stream format »).
 HEADER = struct.Struct(">BxxxI")
 STDOUT = 1
-# The exit code may be recorded a moment after the output ends.
-POLL_SECONDS = 0.01
 
 
 def execute(
@@ -71,14 +69,10 @@ def _feed(link: socket.socket, content: bytes) -> None:
 
 
 def _exit_code(machine: Machine, path: str, deadline: float) -> int:
-    # One that goes on without us has more to say: its output was cut, whatever its end.
-    patience = time.monotonic() + cli.ENDING_SECONDS
-    while (seen := api.call(machine, f"{path}/json", seconds=_left(deadline)))["Running"] or seen[
-        "ExitCode"
-    ] is None:
-        if not hosts.is_podman(machine) or time.monotonic() > patience:
-            raise ConnectionError("réponse coupée")
-        time.sleep(POLL_SECONDS)
+    seen = api.call(machine, f"{path}/json", seconds=_left(deadline))
+    # Both engines record it before they end the output.
+    if seen["Running"] or seen["ExitCode"] is None:
+        raise ConnectionError("réponse coupée")
     return int(seen["ExitCode"])
 
 

@@ -71,6 +71,7 @@ def refusals(found: Info, machine: Machine) -> Iterator[str]:
 
 def require() -> None:
     """Raise CitadelleError unless this machine has an engine that will do, and Compose v2."""
+    cli.client()
     try:
         found = info()
     except CitadelleError as error:

@@ -132,8 +132,8 @@ def test_old_address_ends():
 def test_only_new_names_are_checked(monkeypatch, tmp_path):
     """A silent DNS refuses a new name, and does not keep a known cluster from starting."""
     cluster = factory.cluster(Home(tmp_path), SYSLOG_ADDRESS=NAME)
-    images = "citadelle/pod:a"
-    monkeypatch.setattr(dns.engine.cli, "docker", lambda *a, **_: images if a[0] == "image" else "")
+    monkeypatch.setattr(dns.engine.images, "identifiers", lambda *_: {"citadelle/pod:a": "a"})
+    monkeypatch.setattr(dns.engine.cli, "docker", lambda *_, **__: "")
     with pytest.raises(CitadelleError, match=f"{NAME} : aucune adresse"):
         dns.check(cluster)
     cluster.home.compose_env.parent.mkdir()

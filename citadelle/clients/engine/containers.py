@@ -91,7 +91,7 @@ def parse(found: api.Json, machine: Machine = HERE) -> Container:
         restart_policy=host["RestartPolicy"]["Name"] or "no",
         joined=holder if mode == "container" else "",
         addresses={name: one["IPAddress"] for name, one in (network["Networks"] or {}).items()},
-        ports=ports(network["Ports"]),
+        ports=() if mode == "container" else ports(network["Ports"]),  # Podman shows the holder's
         volumes={m["Destination"]: m["Name"] for m in found["Mounts"] if m["Type"] == "volume"},
         selinux_level=found["ProcessLabel"].split(":", 3)[-1],
     )

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from citadelle.airgap import archives, leaks, manifest, minisign, parts, room, source
+from citadelle.airgap import archives, leaks, manifest, manual, minisign, parts, room, source
 from citadelle.airgap.manifest import Origin
 from citadelle.airgap.minisign import Signer
 from citadelle.airgap.parts import PARTS, Making
@@ -189,4 +189,5 @@ def _next(bundle: Bundle) -> Sequence[str]:
         "De l'autre côté, sans entrer dans son dossier (docs/airgap.md) :",
         f"  CHEMIN/airgap-verify --empreinte {bundle.signer.fingerprint}",
         "  CHEMIN/airgap-install --vers DOSSIER --empreinte …",
+        *([f"  Le manuel : CHEMIN/manual/{manual.HOME}"] if "manual" in bundle.sizes else []),
     )

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from citadelle.airgap import debs, imagefiles, licences, room, sbom, source
+from citadelle.airgap import debs, imagefiles, licences, manual, room, sbom, source
 from citadelle.airgap import wheels as wheels_
 from citadelle.airgap.rpms import FOLDER as RPMS
 from citadelle.base.errors import CitadelleError
@@ -22,6 +22,7 @@ from citadelle.model.topology import Topology
 _WITH_PATRONI = ("pg", "tools")
 # Sizes seen in November 2026, rounded up, in bytes: to tell beforehand that a disk is too small.
 _WHEELS, _DEBIAN, _SBOM, _SOURCES = 250_000_000, 270_000_000, 30_000_000, 20_000_000
+_MANUAL = 5_000_000
 
 
 @dataclass(frozen=True)
@@ -50,6 +51,12 @@ def repository(making: Making) -> None:
     """Write the commit."""
     with making.steps.step("Dépôt"):
         source.archive(making.folder / "repository")
+
+
+def manual_(making: Making) -> None:
+    """Write the manual's site."""
+    with making.steps.step("Manuel"):
+        manual.build(making.folder / "manual")
 
 
 def wheels(making: Making) -> None:
@@ -135,6 +142,7 @@ def _write_sbom(
 # In the order in which they are made: the inventory reads what the others have written.
 PARTS: Mapping[str, Callable[[Making], None]] = {
     "repository": repository,
+    "manual": manual_,
     "wheels": wheels,
     "images": images_,
     "debian": debian,
@@ -159,7 +167,7 @@ def require(wanted: Collection[str]) -> None:
 def needs(making: Making, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
     """Return the bytes that are to be written, by folder: the bundle, what is kept for the next."""
     sizes = {"repository": _SOURCES, "wheels": _WHEELS, "debian": _DEBIAN, "sbom": _SBOM}
-    sizes["rpms"] = room.taken(RPMS)
+    sizes |= {"manual": _MANUAL, "rpms": room.taken(RPMS)}
     if "images" in wanted:
         sizes["images"] = imagefiles.size(making.topology, making.base)
     total = sum(sizes[part] for part in wanted)

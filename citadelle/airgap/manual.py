@@ -1,0 +1,125 @@
+"""The manual as a MkDocs site that opens from a folder, search included, with no network."""
+
+from __future__ import annotations
+
+import io
+import logging
+import posixpath
+import re
+import sys
+import tempfile
+from pathlib import Path
+
+from mkdocs.commands.build import build as mkdocs_build
+from mkdocs.config import load_config
+from mkdocs.exceptions import MkDocsException
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT
+
+THEME = ROOT / "docs" / "theme"
+HOME = "index.html"
+# The file of a relative link, without its anchor.
+_LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
+_ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
+# Any other file becomes a page: a browser would download it, or guess its encoding.
+_SHOWN_AS_IS = (".png", ".json")
+
+
+def build(target: Path, root: Path = ROOT) -> None:
+    """Write the site into a new folder; the same pages give the same bytes.
+
+    Raises:
+        CitadelleError: the folder exists, or a link leads to no file or no heading.
+    """
+    if target.exists():  # MkDocs would empty it
+        raise CitadelleError(f"{target} existe déjà : supprimez-le, ou donnez un autre dossier.")
+    with tempfile.TemporaryDirectory() as scratch:
+        _gather(root, Path(scratch))
+        _render(Path(scratch), target.resolve())
+    # Under file://, a page may load a script but not fetch a file.
+    index = target / "search" / "search_index.json"
+    index.with_suffix(".js").write_bytes(b"const SEARCH_INDEX = %b;\n" % index.read_bytes())
+    index.unlink()
+
+
+def _gather(root: Path, folder: Path) -> None:
+    """Copy the pages and every file that they lead to: MkDocs sees one folder only."""
+    waiting = [f"docs/{page.name}" for page in (root / "docs").glob("*.md")]
+    while waiting:
+        name = waiting.pop()
+        copy = folder / _place(name)
+        # MkDocs tells of a missing file, with the page that links it.
+        if copy.exists() or name.startswith(("../", "/")) or not (root / name).is_file():
+            continue
+        content = (root / name).read_bytes()
+        if name.endswith(".md"):
+            waiting += [_linked(name, link) for link in _LINK.findall(content.decode())]
+            content = _relinked(name, content.decode()).encode()
+        elif not name.endswith(_SHOWN_AS_IS):
+            content = b"# `%b`\n\n````text\n%b\n````\n" % (name.encode(), content.rstrip())
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_bytes(content)
+
+
+def _place(name: str) -> str:
+    """Return where a file of the project goes; MkDocs skips names that begin with a dot."""
+    place = name.removeprefix("docs/") if name.startswith("docs/") else f"projet/{name.lstrip('.')}"
+    return place if name.endswith((".md", *_SHOWN_AS_IS)) else f"{place}.md"
+
+
+def _linked(page: str, link: str) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
+
+
+def _relinked(page: str, text: str) -> str:
+    folder = posixpath.dirname(_place(page)) or "."
+    return _LINK.sub(lambda link: posixpath.relpath(_place(_linked(page, link[0])), folder), text)
+
+
+def _render(pages: Path, target: Path) -> None:
+    # MkDocs logs each broken link, and raises only their number.
+    warnings = logging.StreamHandler(io.StringIO())
+    warnings.setLevel(logging.WARNING)
+    logging.getLogger("mkdocs").addHandler(warnings)
+    try:
+        config = load_config(
+            io.StringIO("site_name: Manuel de Citadelle"),
+            docs_dir=str(pages),
+            site_dir=str(target),
+            nav=_menu((pages / "index.md").read_text(encoding="utf-8")),
+            # MkDocs' own themes search in a web worker, which file:// forbids.
+            theme={"name": None, "custom_dir": str(THEME), "search_index_only": True},
+            markdown_extensions=[{"toc": {"slugify": _anchor}}],
+            use_directory_urls=False,
+            validation=dict.fromkeys(("anchors", "absolute_links", "unrecognized_links"), "warn"),
+            strict=True,
+        )
+        config.theme.static_templates.clear()  # the sitemap, which has the day's date
+        mkdocs_build(config)
+    except MkDocsException as error:
+        said = warnings.stream.getvalue().strip() or error
+        raise CitadelleError(f"Manuel non construit : corrigez docs/.\n{said}") from None
+    finally:
+        logging.getLogger("mkdocs").removeHandler(warnings)
+
+
+def _menu(index: str) -> list[dict[str, list[dict[str, str]]]]:
+    """Return the groups and pages of docs/index.md."""
+    groups = (group.partition("\n") for group in index.split("\n## ")[1:])
+    return [
+        {heading: [{title: page} for title, page in _ENTRY.findall(entries)]}
+        for heading, _, entries in groups
+    ]
+
+
+def _anchor(heading: str, separator: str) -> str:
+    """Return a heading's anchor as forges make it: the same links then work in both."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", separator)
+
+
+if __name__ == "__main__":
+    try:
+        build(Path(sys.argv[1] if sys.argv[1:] else "build/manual"))
+    except CitadelleError as refusal:
+        sys.exit(str(refusal))

@@ -10,10 +10,9 @@ import time
 
 from psycopg.conninfo import make_conninfo
 
-from citadelle.clients import engine
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from tests import operator
+from tests.confined import Confined
 
 # Rows of 200 bytes.
 ROWS = """DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT n, repeat(md5(n::text), 6) AS note
@@ -41,8 +40,8 @@ def test_bench(site, tmp_path):
     client = Confined(image, "host", os.getuid(), options=["--env=PGPASSWORD", *shared])
 
     def plain(*argv):
-        line = client.argv(*argv, f"--dbname={make_conninfo(**place)}")
-        return measured(engine.command(*line), variables)[0]
+        line = client.command(*argv, f"--dbname={make_conninfo(**place)}")
+        return measured(line, variables)[0]
 
     def compare(reference, *task):
         seconds, memory = measured(operator.argv(*task), variables)

@@ -11,14 +11,14 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import origin
 from citadelle.clients import engine, namespace
-from citadelle.clients.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.topology import Topology
+from tests.confined import Confined
 
 # No component's; below Linux's ephemeral range (32768), where the engine's DNS listens anywhere.
 PORT = 19999
@@ -135,14 +135,12 @@ class Ends:
             for node, name in zip(nodes, names, strict=True):
                 server = self._beside(node)
                 # It stays when it fails: `_ready` says why.
-                command = ("--entrypoint=python3", server.image, "-c", SERVER)
-                options = (f"--name={name}", f"--label=fr.citadelle.origin={origin()}")
-                engine.docker("run", "--detach", *options, *server.bounds, *command)
+                replace(server, labels={"origin": origin()}).detach(name, "python3", "-c", SERVER)
                 wait_until(lambda: self._ready(name), f"Mesure sur {node}", READY_SECONDS)  # noqa: B023  # asked at once
             yield
         finally:
             for name in names:
-                engine.docker("rm", "--force", name)
+                engine.cli.docker("rm", "--force", name)
 
     def _ready(self, name: str) -> str | None:
         said = engine.logs(name)

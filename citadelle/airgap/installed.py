@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
 
-from citadelle.base import files
+from citadelle.base import commit, files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PACKAGE, ROOT
 
@@ -39,7 +39,8 @@ def _files() -> Iterator[tuple[str, bytes, int]]:
         if data is None or _digest(algorithm, data) != recorded:
             raise CitadelleError(f"{path} a changé depuis l'installation : {REINSTALL}.")
         top = ROOT if path.is_relative_to(ROOT) else PACKAGE.parent
-        yield path.relative_to(top).as_posix(), data, files.mode(path)
+        if path.name != commit.STAMP:  # no file of the repository: the manifest says it
+            yield path.relative_to(top).as_posix(), data, files.mode(path)
 
 
 def _recorded() -> Iterator[tuple[Path, str, str]]:

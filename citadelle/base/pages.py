@@ -15,7 +15,7 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from citadelle.base import files, program
+from citadelle.base import files, program, release
 from citadelle.base.numbers import amount, count, decimal, duration, quantity
 from citadelle.base.workspace import PACKAGE, SITE
 
@@ -50,6 +50,7 @@ def _environment() -> Environment:
     )
     filters = (amount, count, decimal, duration, quantity)
     made.filters |= {found.__name__: found for found in filters}
+    made.globals["release"] = release.current()
     return made
 
 
@@ -61,6 +62,8 @@ def render(template: str, head: Head, **values: object) -> str:
 def write(folder: Path, stem: str, page: str, content: object) -> Path:
     """Write a report for people and for programs, bring the index up to date, return the page."""
     folder.mkdir(parents=True, exist_ok=True)
+    if isinstance(content, dict):  # a list stays one: scripts read it
+        content = content | release.as_json()
     text = json.dumps(content, ensure_ascii=False, indent=2, allow_nan=False, default=str)
     files.replace(folder / f"{stem}.json", f"{text}\n".encode())
     path = folder / f"{stem}.html"

@@ -16,8 +16,8 @@ from invoke.exceptions import Exit, ParseError
 from invoke.loader import FilesystemLoader
 from invoke.program import Program
 
-from citadelle.base import program
-from citadelle.base.workspace import INSTALLED, ROOT, version
+from citadelle.base import program, release
+from citadelle.base.workspace import INSTALLED, ROOT
 from citadelle.commands import usage
 
 ADVICE = "« invoke --list » montre les commandes, « invoke --help COMMANDE » ses options."
@@ -109,6 +109,11 @@ class Operator(Program):
             end.message = end.message and program.named(end.message)
             raise
 
+    def print_version(self) -> None:
+        """Show the project's version too, apart: scripts may read Invoke's."""
+        super().print_version()
+        print("citadelle", release.current(), file=sys.stderr)
+
     def print_help(self) -> None:
         """Show the commands by job."""
         usage.overview(self.typed, self.collection)
@@ -143,7 +148,7 @@ class Citadelle(Operator):
 
     def print_version(self) -> None:
         """Show the project's version."""
-        print(self.typed, version())
+        print(self.typed, release.current())
 
     def list_flat(self) -> None:
         """Show the commands by job."""

@@ -14,7 +14,7 @@ from rich.table import Table
 
 from citadelle import pki
 from citadelle.backup import backups
-from citadelle.base import progress
+from citadelle.base import progress, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
 from citadelle.clients.patroni import Member
@@ -153,7 +153,8 @@ def cluster(status: Status) -> Table:
         _add_member(grid, status, member)
     for node in (*status.topology.haproxy, *status.topology.pgbouncer):
         _add_entrance(grid, status, node)
-    grid.caption, grid.caption_justify = "\n".join(_remarks(status)), "left"
+    remarks = [*_remarks(status), f"Sur ce poste : Citadelle {release.current()}."]
+    grid.caption, grid.caption_justify = "\n".join(remarks), "left"
     return grid
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from citadelle import pki
 from citadelle.backup import backups, drilled, mirror, repository, vault
+from citadelle.base import release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
@@ -215,6 +216,7 @@ class Status:
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance
             and {key: getattr(self.maintenance, key) for key in ("machine", "who", "since")},
+            **release.as_json(),
             "silent_machines": [*self.silent],
             "virtual_address": (
                 {"address": self.topology.vip, "holders": self.vip_holders}

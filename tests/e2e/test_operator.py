@@ -54,6 +54,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "packages_as_of",
         "backups",
         "pending_changes",
+        "citadelle",
         "silent_machines",
         "maintenance",
         "virtual_address",

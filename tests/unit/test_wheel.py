@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.base import files
+from citadelle.base import files, release
 from citadelle.base.workspace import ROOT, Home, version
 from citadelle.deploy import images
 from citadelle.model import env
@@ -127,7 +127,7 @@ def test_home_variable_wins(installed, site, tmp_path):
 
 def test_version(installed, tmp_path):
     """The project's, not Invoke's."""
-    assert installed.succeed(tmp_path, "--version") == f"citadelle {version()}\n"
+    assert installed.succeed(tmp_path, "--version") == f"citadelle {release.current()}\n"
 
 
 def test_completion_in_bash(installed, tmp_path):
@@ -244,6 +244,9 @@ def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
     rendered = subprocess.check_output(operator.argv("render"), cwd=target, env=variables)
 
     assert site.name.encode() in rendered
+    asked = operator.argv("--version")
+    said = subprocess.check_output(asked, cwd=target, env=variables, stderr=subprocess.STDOUT)
+    assert f"citadelle {version()} (c0ffee)" in said.decode()
     assert files.mode(target / "bootstrap") == 0o755
 
 

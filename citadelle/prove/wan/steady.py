@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from citadelle.base import progress
+from citadelle.base import progress, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import console
@@ -189,6 +189,7 @@ def write(found: Steady, reports: Path) -> Path:
         "elections": dict(found.elections),
         "samples": [asdict(sample) for sample in found.samples],
         "load": found.load.as_json(),
+        **release.as_json(),
     }
     path = reports / "wan.json"
     path.write_text(json.dumps(shown, ensure_ascii=False, indent=2), encoding="utf-8")

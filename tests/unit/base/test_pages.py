@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.base import pages
+from citadelle.base import pages, release
 from citadelle.base.numbers import quantity
 from citadelle.base.pages import Head
 
@@ -39,7 +39,9 @@ def test_report_for_programs(tmp_path: Path) -> None:
     """Beside the page; dates as text."""
     write(tmp_path, "essai", kept=None)
 
-    assert json.loads((tmp_path / "essai.json").read_text()) == {"date": str(NOW)}
+    assert (
+        json.loads((tmp_path / "essai.json").read_text()) == {"date": str(NOW)} | release.as_json()
+    )
 
 
 def test_forgotten_report(tmp_path: Path) -> None:

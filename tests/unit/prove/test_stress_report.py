@@ -10,6 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from citadelle.base import release
 from citadelle.prove.stress import chart, live, report
 from citadelle.prove.stress.plan import LoadPlan
 from citadelle.prove.stress.recorder import Snapshot
@@ -131,7 +132,7 @@ def test_json_is_strict(tmp_path: Path) -> None:
     report.write(found, TOPOLOGY, tmp_path)
     read = json.loads((tmp_path / "stress.json").read_text(encoding="utf-8"))
 
-    assert read == json.loads(json.dumps(found.as_json()))
+    assert read == json.loads(json.dumps(found.as_json())) | release.as_json()
     assert read["plan"]["fail_on"] == {"gap": 1.0}
     assert (read["verdict"]["kept"], read["longest_gap_seconds"]) == (100, 2.5)
     assert len(read["problems"]) == 1

@@ -1,0 +1,30 @@
+"""Which Citadelle this is: the version of pyproject.toml, and the commit."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cache
+
+from citadelle.base import commit, workspace
+
+
+@dataclass(frozen=True)
+class Release:
+    """A version, and its commit where known."""
+
+    version: str
+    commit: str | None
+
+    def __str__(self) -> str:
+        return f"{self.version} ({commit.short(self.commit or 'commit inconnu')})"
+
+
+@cache
+def current() -> Release:
+    """Return that of the running tool."""
+    return Release(workspace.version(), commit.of(workspace.ROOT))
+
+
+def as_json() -> dict[str, dict[str, str | None]]:
+    """Return the key that names it in a JSON document."""
+    return {"citadelle": {**vars(current())}}

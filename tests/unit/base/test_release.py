@@ -1,0 +1,53 @@
+"""The tool names its version and its commit, wherever its files come from."""
+
+import subprocess
+from datetime import UTC, datetime
+
+import invoke
+import pytest
+
+from citadelle.base import commit, pages, release
+from citadelle.base.workspace import Home
+from tests import operator
+
+
+@pytest.fixture
+def head(tmp_path):
+    """The only commit of a repository in ``tmp_path``."""
+    git = ["git", "-C", tmp_path, "-c", "user.name=a", "-c", "user.email=a@example.org"]
+    (tmp_path / "file").write_text("1")
+    for argv in (["init"], ["add", "."], ["commit", "--message=1"]):
+        subprocess.run([*git, *argv], check=True)
+    return subprocess.check_output([*git, "rev-parse", "HEAD"], text=True).strip()
+
+
+def test_checkout(tmp_path, head):
+    """The operator's own files are no change."""
+    (tmp_path / "site.crt").touch()
+    assert commit.of(tmp_path) == head
+
+    (tmp_path / "file").write_text("22")
+    assert commit.short(commit.of(tmp_path)) == f"{head[:7]}-dirty"
+
+
+def test_unknown_commit(tmp_path, head):
+    """Neither an enclosing repository nor a damaged mark gives one."""
+    (root := tmp_path / "copy").mkdir()
+    (root / commit.BUNDLE_MARK).write_text("{")
+
+    assert str(release.Release("1.1.0", commit.of(root))) == "1.1.0 (commit inconnu)"
+
+
+def test_invoke_keeps_its_output(tmp_path):
+    """Scripts may read it."""
+    done = operator.invoke(Home(tmp_path), "--version")
+
+    assert done.stdout == f"Invoke {invoke.__version__}\n"
+    assert done.stderr == f"citadelle {release.current()}\n"
+
+
+def test_reports_name_it():
+    """In the page that all extend."""
+    page = pages.render("base/page.html.j2", pages.Head("essai", datetime.now(UTC), None, ""))
+
+    assert f"Citadelle {release.current()}" in page

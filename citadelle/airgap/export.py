@@ -14,6 +14,7 @@ from citadelle.airgap import archives, leaks, manifest, manual, minisign, parts,
 from citadelle.airgap.manifest import Origin
 from citadelle.airgap.minisign import Signer
 from citadelle.airgap.parts import PARTS, Making
+from citadelle.base.commit import short
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
@@ -94,8 +95,10 @@ def run(request: Request, steps: Steps) -> Bundle:
 
 
 def _origin() -> Origin:
-    version, commit = source.version(), source.commit()
-    return Origin(f"citadelle-{version}-{platform.machine()}", version, commit, manifest.now())
+    """Name it by its moment too: one commit gives other images each month."""
+    version, commit, now = source.version(), source.commit(), manifest.now()
+    name = f"citadelle-{version}-{now:%Y%m%dT%H%M%SZ}-{short(commit).replace(':', '-')}"
+    return Origin(f"{name}-{platform.machine()}", version, commit, now)
 
 
 def _signer(request: Request) -> Signer:
@@ -117,7 +120,7 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> Making:
         image_build.build(request.cluster, steps)
     if not {"images", "wheels"}.isdisjoint(request.parts):
         base = image_build.wheels(request.cluster, steps)
-    folder = request.folder / f"{origin.name}.partial"
+    folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"
     making = Making(request.cluster.topology, base, platform.machine(), folder, steps)
     # What an interrupted export left would count as taken.
     with room.told(folder):
@@ -141,9 +144,9 @@ def _set_modes(folder: Path) -> None:
 
 
 def _publish(partial: Path, request: Request, origin: Origin) -> None:
-    """Put the bundle where the last one was; names come last, and on a disk that has all."""
-    target = partial.with_suffix("")
-    archive, growing = (request.folder / f"{origin.name}.tar{end}" for end in ("", ".partial"))
+    """Name the bundle, once the disk has all; only one of the same moment is replaced."""
+    target = request.folder / origin.name
+    archive, growing = request.folder / f"{origin.name}.tar", partial.with_suffix(".tar.partial")
     if request.tar:
         archives.pack(partial, growing, target.name, int(origin.created.timestamp()))
     os.sync()

@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from citadelle.airgap import installed
-from citadelle.base import workspace
+from citadelle.base import release, workspace
+from citadelle.base.commit import DIRTY
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT
 
@@ -23,13 +24,14 @@ def version() -> str:
 
 
 def commit() -> str:
-    """Return the commit that is exported; of an installed package, the digest of its files.
+    """Return the commit that is exported; of a package built from none, its files' digest.
 
     Raises:
         CitadelleError: not a git repository, or files that differ from the commit.
     """
     if INSTALLED:
-        return f"sha256:{hashlib.sha256(installed.archive()).hexdigest()}"
+        digest, built = hashlib.sha256(installed.archive()).hexdigest(), release.current().commit
+        return built if built and not built.endswith(DIRTY) else f"sha256:{digest}"
     found = _git("rev-parse", "HEAD").strip()
     if changed := _git("status", "--porcelain").splitlines():
         names = ", ".join(line[3:] for line in changed[:3])

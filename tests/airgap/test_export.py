@@ -24,6 +24,7 @@ from tests.airgap import _export
 from tests.airgap._export import Project
 
 EPOCH = "1700000000"
+PARTIAL = f"citadelle-9.9.9-{platform.machine()}.partial"
 
 
 @pytest.fixture
@@ -62,12 +63,14 @@ def test_bundle_holds_the_commit(project: Project) -> None:
 def test_two_exports_differ_in_their_moment_alone(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same commit on two days: every digest is the same."""
+    """The same commit on two days: both stay, and every digest is the same."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "0")
     first = described(project.export().folder)
     monkeypatch.setenv("SOURCE_DATE_EPOCH", EPOCH)
     second = described(project.export().folder)
 
+    assert first["commit"][:7] in first["name"]
+    assert sorted(left(project)) == [first.pop("name"), second.pop("name")]
     assert first.pop("created") != second.pop("created")
     assert first == second
 
@@ -169,7 +172,7 @@ def test_interrupted_export_leaves_the_last_bundle(
             project.export()
 
     assert content(folder) == first
-    assert left(project) == {folder.name, f"{folder.name}.partial"}
+    assert left(project) == {folder.name, PARTIAL}
     assert content(project.export().folder) == first
     assert left(project) == {folder.name}
 
@@ -269,4 +272,4 @@ def test_disk_that_fills_up_is_told(project: Project) -> None:
 
     assert "ERREUR Disque plein en écrivant" in said
     left_over = [line for line in said.splitlines() if line.startswith("RESTE")]
-    assert left_over == [f"RESTE citadelle-9.9.9-{platform.machine()}.partial"]
+    assert left_over == [f"RESTE {PARTIAL}"]

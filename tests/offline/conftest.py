@@ -53,6 +53,7 @@ def bundle() -> Iterator[Bundle]:
     signer, _ = minisign.own(STATE / "essai.key")
     home = sandbox.prepare(PURPOSE).home
     dist = STATE / "dist"
+    shutil.rmtree(dist, ignore_errors=True)  # the bundle of a run that was cut short
     done = subprocess.run(
         operator.argv("airgap.export", f"--to={dist}", f"--key={STATE / 'essai.key'}"),
         cwd=ROOT,

@@ -216,6 +216,14 @@ def test_bundle_verifies(bundle, site):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_bundle_names_the_commit(bundle):
+    """That of the wheel, unless its files were not the commit's."""
+    said = json.loads((bundle / "MANIFEST.json").read_text())["commit"]
+    built = release.current().commit
+
+    assert said.startswith(built if built and not built.endswith("-dirty") else "sha256:")
+
+
 def test_bundle_holds_the_repository(bundle):
     """What git has, with its modes, and nothing that the checkout's operator or Python made."""
     content = io.BytesIO((bundle / "repository" / "citadelle.tar").read_bytes())

@@ -18,9 +18,11 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from packaging.version import InvalidVersion, Version
+
 from citadelle import pki
 from citadelle.apply.actions import Change
-from citadelle.base import files
+from citadelle.base import files, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import etcd, etcd_users
@@ -62,6 +64,8 @@ class Record:
     reloaded: Mapping[str, float]
     # build/compose.env, for a workstation that has none.
     environment: Mapping[str, str]
+    # Of the tool that applied them; none before 1.1.0.
+    version: str = ""
 
 
 def inputs(cluster: Cluster) -> dict[str, str]:
@@ -125,7 +129,13 @@ def read(cluster: Cluster) -> Record | None:
         return None
     try:
         said = json.loads(base64.b64decode(found[0]["value"]))
-        return Record(said["inputs"], said["history"], said["reloaded"], said["environment"])
+        return Record(
+            said["inputs"],
+            said["history"],
+            said["reloaded"],
+            said["environment"],
+            str(said.get("version", "")),
+        )
     except (ValueError, KeyError, TypeError):
         return None
 
@@ -141,18 +151,21 @@ def record(cluster: Cluster, only: str = "") -> None:
         raise CitadelleError(problem)
     if before and not only:
         refuse_unlimited(cluster, before)
-    environment = compose.wanted(cluster)
+    environment, version = compose.wanted(cluster), release.current().version
     if only and before:
         now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
-    if before is None or (before.inputs, before.environment) != (now, environment):
+        version = before.version
+    wanted = (now, environment, version)
+    if before is None or (before.inputs, before.environment, before.version) != wanted:
         history = [*before.history] if before else []
         if before is None or before.inputs != now:
             history.append(_entry(changes(before.inputs, now) if before else []))
         # Both, should this command die before etcd has the new one.
         _remember(cluster.home, *_remembered(cluster.home), _identity(now))
         reloaded = before.reloaded if before else {}
-        _write(cluster, Record(now, history[-HISTORY:], reloaded, environment))
+        _write(cluster, Record(now, history[-HISTORY:], reloaded, environment, version))
     _remember(cluster.home, _identity(now))
+    files.replace(cluster.home.applied_version, version.encode())
 
 
 def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
@@ -225,8 +238,46 @@ def refuse_older(cluster: Cluster) -> None:
         raise CitadelleError(problem)
 
 
+def refuse_older_tool(home: Home) -> None:
+    """Raise CitadelleError when a later Citadelle has applied this home's cluster."""
+    try:
+        version = _version(Cluster.load(home))
+    except (CitadelleError, OSError):  # the command says so itself, or mends it
+        return
+    if problem := older_tool(version):
+        raise CitadelleError(problem)
+
+
+def _version(cluster: Cluster) -> str:
+    """Return the version last applied, as etcd says; else as this workstation remembers."""
+    found = containers.look(cluster)[0]
+    running = [node for node in cluster.etcd if node in found and found[node].status == "running"]
+    if len(running) > len(cluster.etcd) // 2:
+        with suppress(CitadelleError):
+            if known := read(cluster):
+                return known.version
+    memory = cluster.home.applied_version
+    version = memory.read_text(encoding="utf-8") if memory.is_file() else ""
+    # The memory outlives `destroy`.
+    return version if older_tool(version) and (found or owned(cluster, "volume")) else ""
+
+
+def older_tool(version: str) -> str | None:
+    """Return, in French, that this tool is older than the version applied; None if it is not."""
+    with suppress(InvalidVersion):
+        if Version(version) > Version(release.current().version):
+            return (
+                f"Le cluster a été appliqué par Citadelle {version} : la version de ce poste, "
+                f"{release.current()}, ne peut pas le changer. Installez {version} ou plus récent "
+                "(« git pull », pip ou bundle : docs/mises-a-jour.md), puis relancez."
+            )
+    return None
+
+
 def conflict(cluster: Cluster, known: Record | None) -> str | None:
     """Return, in French, what these files would undo; None when they come from the cluster's."""
+    if known and (problem := older_tool(known.version)):
+        return problem
     if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
         return None
     different = changes(known.inputs, inputs(cluster))

@@ -64,6 +64,11 @@ class Home:
         return self.build / "applique"
 
     @property
+    def applied_version(self) -> Path:
+        """The version of Citadelle that last applied them, for when etcd cannot say."""
+        return self.build / "version-appliquee"
+
+    @property
     def replacing(self) -> Path:
         """The next compose.env, while every container is being replaced at once."""
         return self.build / "remplacement"

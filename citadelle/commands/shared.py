@@ -69,6 +69,8 @@ def operator(resume: str = "« invoke up » reprend où il en était") -> Iterat
 
 # They only change this machine's files and images.
 LOCAL = ("env", "certs", "build", "vault.export", "vault.import")
+# An older Citadelle may run them: they save, or start again what is there.
+ANY_VERSION = (*LOCAL, "start", "backup", "backup.export")
 # They may begin in an empty folder.
 CREATING = ("env", "certs", "vault.import")
 
@@ -85,6 +87,10 @@ def alone(task: str) -> Iterator[None]:
         known = task not in LOCAL and home().machines.is_file()
         machines = places.load(home().machines).machines if known else ()
         with operator_lock.taken(machines, task) if len(machines) > 1 else contextlib.nullcontext():
+            if task not in ANY_VERSION:
+                from citadelle.apply import applied
+
+                applied.refuse_older_tool(home())
             yield
 
 

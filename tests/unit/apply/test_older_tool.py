@@ -1,0 +1,90 @@
+"""An older Citadelle leaves alone the cluster that a newer one has applied."""
+
+import base64
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle import pki
+from citadelle.apply import applied
+from citadelle.base import release
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import HOME_VARIABLE, Home
+from citadelle.commands.shared import alone
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+
+REFUSAL = r"Citadelle 1\.10\.0 .* 1\.9\.0 .*git pull"
+
+
+class Site:
+    """A running cluster, its etcd in memory, and the version of the tool."""
+
+    def __init__(self, cluster):
+        self.cluster, self.tool, self.kvs, self.volumes = cluster, "1.10.0", [], ["data"]
+        self.containers = dict.fromkeys(cluster.etcd, SimpleNamespace(status="running"))
+
+    def call(self, path, body):
+        """Answer as etcd."""
+        if path == "/kv/put":
+            self.kvs = [body]
+        return {"kvs": self.kvs}
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """Applied by 1.10.0; the tool is now 1.9.0."""
+    env.create(home := Home(tmp_path))
+    env.place(home)
+    found = Site(Cluster.load(home))
+    pki.ensure(found.cluster)
+    monkeypatch.setenv(HOME_VARIABLE, str(tmp_path))
+    monkeypatch.setattr(applied.etcd, "as_root", lambda _: found)
+    monkeypatch.setattr(applied.containers, "look", lambda _: (found.containers, {}))
+    monkeypatch.setattr(applied, "owned", lambda *_: found.volumes)
+    monkeypatch.setattr(release, "current", lambda: release.Release(found.tool, None))
+    applied.record(found.cluster)
+    found.tool = "1.9.0"
+    return found
+
+
+def begins(task):
+    """Tell that a command gets to its work."""
+    with alone(task):
+        return True
+
+
+def test_other_workstation_may_only_save(site):
+    """Whatever --force says."""
+    site.cluster.home.applied_version.unlink()
+
+    assert begins("backup")
+    with pytest.raises(CitadelleError, match=REFUSAL):
+        begins("restore")
+    with applied.overwriting(site.cluster.home), pytest.raises(CitadelleError, match=REFUSAL):
+        applied.record(site.cluster)
+
+
+def test_stopped_cluster(site):
+    """Until it is destroyed."""
+    site.containers = {}
+    with pytest.raises(CitadelleError, match=REFUSAL):
+        begins("up")
+
+    site.volumes = []
+    assert begins("up")
+
+
+def test_record_of_942d7a4(site):
+    """It opens, and takes a version once all is applied, even if nothing else changes."""
+    known = vars(applied.read(site.cluster))
+    old = {key: known[key] for key in ("inputs", "history", "reloaded", "environment")}
+    site.kvs = [{"value": base64.b64encode(json.dumps(old).encode())}]
+
+    assert begins("up")
+    applied.record(site.cluster, applied.CERTIFICATES)
+    assert applied.read(site.cluster) == applied.Record(**old)
+    applied.record(site.cluster)
+    assert applied.read(site.cluster) == applied.Record(**old, version="1.9.0")
+    assert begins("up")

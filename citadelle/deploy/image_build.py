@@ -15,11 +15,11 @@ from pathlib import Path
 from citadelle import pki
 from citadelle.base import files, lock
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.confined import Bind, Confined, Mount, Tmpfs, owned
-from citadelle.deploy import bundled, containers, debian, images, packages, shipping
+from citadelle.deploy import bundled, containers, debian, images, packages, shipping, tested
 from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
@@ -56,6 +56,8 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
         with steps.step("Liste des paquets de chaque image"):
             made_of = {stage: images.name(cluster.topology, stage) for stage in images.STAGES}
             packages.record(listing, made_of)
+    for warning in tested.warnings(packages.recorded(listing)):
+        console.print(f"  [yellow]![/] {plain(warning)}")
 
 
 def send(cluster: Cluster, steps: Steps) -> None:

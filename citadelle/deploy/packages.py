@@ -92,6 +92,12 @@ def record(path: Path, images: Mapping[str, str]) -> None:
     files.replace(path, "".join("\t".join(row) + "\n" for row in rows).encode())
 
 
+def recorded(path: Path) -> list[Package]:
+    """Return the Debian packages that `record` wrote."""
+    rows = (line.split("\t")[1:] for line in path.read_text(encoding="utf-8").splitlines())
+    return [Package(*row) for row in rows if row[:1] == ["deb"]]
+
+
 def _package(kind: str, name: str, *about: str) -> Package:
     if kind == "pypi":
         name, _, version = name.removesuffix(".dist-info").rpartition("-")

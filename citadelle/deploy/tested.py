@@ -1,0 +1,39 @@
+"""The tested range of what follows Debian testing, which moves on days when we change nothing."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from citadelle.deploy import images
+from citadelle.deploy.packages import Package
+
+# By Debian package: its usual name, the oldest version, and the last series that was tested.
+RANGES = {
+    "etcd-server": ("etcd", images.ETCD_MINIMUM, "3.5"),
+    "pgbouncer": ("PgBouncer", images.PGBOUNCER_MINIMUM, "1.26"),
+    "pgbackrest": ("pgBackRest", images.PGBACKREST_MINIMUM, "2.60"),
+}
+ADVICE = (
+    "Prenez une version de Citadelle qui l'a testé (« git pull », pip ou bundle), ou éprouvez-le "
+    "hors production, dans un clone : « ./bootstrap nox -s verify -- --complet »."
+)
+
+
+def warnings(held: Iterable[Package]) -> list[str]:
+    """Return, in French, each version that is outside its range, and the way on."""
+    found = []
+    for package, version in sorted({(one.name, one.version) for one in held if one.name in RANGES}):
+        name, oldest, last = RANGES[package]
+        if _numbers(version) < _numbers(oldest) or _numbers(version)[:2] > _numbers(last):
+            found.append(
+                f"{name} {version}, venu de Debian testing, est hors de la plage testée "
+                f"({oldest} à {last}.x). {ADVICE}"
+            )
+    return found
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    """Return upstream's numbers, without Debian's epoch and revision (deb-version(7))."""
+    found = re.search(r"\d+(\.\d+)+", version.rpartition("+really")[2])
+    return tuple(map(int, found[0].split("."))) if found else ()

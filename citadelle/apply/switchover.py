@@ -42,7 +42,7 @@ END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
 QUICK_SECONDS, CHECKPOINTS = 1.0, 4
 # Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
-# What Patroni, then both load balancers, take while clients wait (docs/delais.md): with less
+# What Patroni, then both load balancers, take while clients wait (docs/succession.md): with less
 # time left the order would only be half of a switchover.
 NEEDED_SECONDS = 3.0
 # Of the pause, each at its half, while a busy machine takes longer: released between two primaries,

@@ -63,7 +63,7 @@ def airgap_wheels(_c: Context, to: str = "") -> None:
     name="export",
     help={
         "to": "Dossier où écrire le bundle, à la place de dist.",
-        "only": "Parts à mettre : repository,wheels,images,debian,rpms,sbom.",
+        "only": "Parts à mettre : repository,manual,wheels,images,debian,rpms,sbom.",
         "tar": "Écrire aussi le bundle en un seul fichier .tar.",
         "key": "Clé de signature (Ed25519, PEM), à la place de build/airgap/citadelle.key.",
     },

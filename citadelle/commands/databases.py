@@ -313,7 +313,7 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
         where = ", sur les réplicas" if suffix else ""
         lines += [
             urls["session"],
-            f"En mode transaction{where}, si le logiciel s'y prête (docs/applications.md) :",
+            f"En mode transaction{where}, si le logiciel s'y prête (docs/connexion.md) :",
             own,
         ]
     if s.pooling != "strict":

@@ -56,7 +56,7 @@ def _bindings(text: str) -> Iterator[tuple[str, Binding]]:
 def _expected(said: str) -> str:
     name, _, value = (part.strip() for part in said.partition("="))
     if name in FIELDS and value.startswith(("'", '"')):
-        return f"{name} : guillemet non fermé, ou présent aussi dans la valeur ; voir docs/env.md"
+        return f"{name} : guillemet non fermé, ou présent aussi dans la valeur (docs/parametres.md)"
     return "attendu : NOM=valeur"
 
 
@@ -89,7 +89,9 @@ def line(name: str, value: str) -> str:
         text = f"{name}={quote}{value}{quote}"
         if read(text).values == {name: value}:
             return text
-    raise CitadelleError(f".env : {name} : cette valeur ne peut pas s'y écrire (docs/env.md).")
+    raise CitadelleError(
+        f".env : {name} : cette valeur ne peut pas s'y écrire (docs/parametres.md)."
+    )
 
 
 def changed(text: str, values: Mapping[str, str]) -> str:

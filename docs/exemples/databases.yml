@@ -1,4 +1,4 @@
-# Quatre logiciels, chacun installé selon son propre guide (docs/applications.md). « nox -s applications »
+# Quatre logiciels, chacun installé selon son propre guide (docs/connexion.md). « nox -s applications »
 # se sert de ce fichier tel quel. Dans .env : PG_EXTENSIONS=postgis-3.
 
 databases:

@@ -14,7 +14,7 @@ FILE = Path(__file__).with_name("differences.yml")
 class Difference:
     """One of them: what comes out of a piece of work, by driver.
 
-    ``told`` is its sentence in docs/applications.md.
+    ``told`` is its sentence in docs/connexion.md.
     """
 
     entrance: str

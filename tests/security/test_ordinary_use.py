@@ -79,7 +79,7 @@ def _answers(cluster: Cluster, leader: str, orders: str, *questions: str) -> set
 
 @pytest.mark.parametrize("orders", ORDINARY.values(), ids=ORDINARY)
 def test_ordinary_use_is_conforming(cluster: Cluster, leader: str, orders: str) -> None:
-    """What docs/applications.md and docs/exploitation.md tell to do changes no answer."""
+    """What docs/connexion.md and docs/exploitation.md tell to do changes no answer."""
     assert _answers(cluster, leader, orders, *QUESTIONS) == _answers(
         cluster, leader, "", *QUESTIONS
     )

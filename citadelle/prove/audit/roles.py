@@ -58,7 +58,7 @@ WHERE a.grantee = 0 AND a.privilege_type = 'CREATE';
 # that are PostgreSQL's own were made with the cluster (FirstNormalObjectId, access/transam.h); by
 # their number, not by their schema: a superuser's may lie in pg_catalog too. Trusted extensions are
 # harmless by PostgreSQL's own judgement: applications create them. A superuser creates the others
-# for them (docs/applications.md); what these open to the outside is a server or a language, seen
+# for them (docs/connexion.md); what these open to the outside is a server or a language, seen
 # here, but for dblink: it lets anybody connect to anywhere. `invoke db.import` has a subscription.
 FOREIGN = """
 SELECT 'langage ' || lanname FROM pg_language

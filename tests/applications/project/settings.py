@@ -1,4 +1,4 @@
-"""A GeoDjango project, with the settings that docs/applications.md gives for 6432."""
+"""A GeoDjango project, with the settings that docs/connexion.md gives for 6432."""
 
 import json
 import secrets

@@ -9,7 +9,7 @@ machines:
   laboratoire:
     nodes:
       # etcd (1, 3 ou 5) : la majorité dans le centre préféré, ou un par centre s'il y en a trois
-      # (docs/centres.md). « rack » : ce qui tombe ensemble ; le chef d'etcd évite celui du primaire.
+      # (docs/centres.md). « rack » : ce qui tombe ensemble ; le leader etcd évite celui du primaire.
       etcd1: {datacenter: dc1, rack: a}
       etcd2: {datacenter: dc1, rack: b}
       etcd3: {datacenter: remote, rack: c}
@@ -20,7 +20,7 @@ machines:
       pg1: {datacenter: dc1, rack: a, priority: 100}
       pg2: {datacenter: dc1, rack: b, priority: 90}
       pg3: {datacenter: remote, rack: c, priority: 10}
-      # Répartiteurs et PgBouncer (1 à 8 de chaque) : un par centre au moins ; leurs ports sont dans .env.
+      # HAProxy et PgBouncer (1 à 8 de chaque) : un par centre au moins ; leurs ports sont dans .env.
       haproxy1: {datacenter: dc1}
       haproxy2: {datacenter: remote}
       pgbouncer1: {datacenter: dc1}

@@ -96,7 +96,7 @@ def watch(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["cluster"])
 def security(session: nox.Session) -> None:
-    """Sécurité : chaque porte, les conteneurs, les secrets ; rien n'est cassé."""
+    """Sécurité : chaque port, les conteneurs, les secrets ; rien n'est cassé."""
     _layer(session, "security", "-m", "not disruptive")
 
 

@@ -24,13 +24,13 @@ def keep_apart(cluster: Cluster, steps: Steps) -> None:
     A failure is told and stops no command: nothing that runs depends on the place.
     """
     problem = ""
-    with steps.step("Chef d'etcd hors du rack du primaire"):
+    with steps.step("Leader etcd hors du rack du primaire"):
         try:
             _keep_apart(cluster)
         except CitadelleError as error:
             problem = str(error)
     if problem:
-        console.print(f"[yellow]![/] Chef d'etcd laissé où il est : {plain(problem)}")
+        console.print(f"[yellow]![/] Leader etcd laissé où il est : {plain(problem)}")
 
 
 def _keep_apart(cluster: Cluster) -> None:
@@ -50,7 +50,7 @@ def lead(cluster: Cluster, target: str) -> None:
     etcd = Etcd(cluster)
     leader = next((m.name for m in etcd.members() if m.leader), None)
     if leader is None:
-        raise CitadelleError("etcd n'a pas de chef : voir « invoke status ».")
+        raise CitadelleError("etcd n'a pas de leader : voir « invoke status ».")
     if leader == target:
         return
     as_root(cluster).move_leader(leader, target)
@@ -58,4 +58,4 @@ def lead(cluster: Cluster, target: str) -> None:
     def missing() -> str | None:
         return None if etcd.member(target).leader else f"{target} ne mène pas encore"
 
-    wait_until(missing, "Chef d'etcd", TRANSFER_SECONDS)
+    wait_until(missing, "Leader etcd", TRANSFER_SECONDS)

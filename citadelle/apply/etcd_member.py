@@ -102,7 +102,7 @@ def lead_within(cluster: Cluster) -> None:
     if leader not in cluster.etcd:
         client.move_leader(leader, heir)
         wait_until(
-            lambda: None if client.member(heir).leader else leader, "Chef d'etcd", LEADER_SECONDS
+            lambda: None if client.member(heir).leader else leader, "Leader etcd", LEADER_SECONDS
         )
 
 

@@ -149,7 +149,7 @@ def prepare(
     preflight.refuse_new_members(cluster)
     install(cluster, steps, may_stop=True)
     disks.move_stopped(cluster, steps, {*cluster.pg} - {*spare})
-    with steps.step("etcd, passerelles, répartiteurs et PgBouncer"):
+    with steps.step("etcd, passerelles, HAProxy et PgBouncer"):
         start(cluster, *_before_patroni(cluster.topology), spare=spare)
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster, down)

@@ -250,7 +250,7 @@ def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> N
     try:
         wait_until(
             lambda: haproxy.unsettled(balancers.routes(), leader),
-            "Répartiteurs",
+            "HAProxy",
             held.left(),
             poll=haproxy.POLL_SECONDS,
         )

@@ -96,10 +96,10 @@ def run(
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)
-        with steps.step("Répartiteurs : écritures vers le nouveau primaire"):
+        with steps.step("HAProxy : écritures vers le nouveau primaire"):
             _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
             held.resume(lambda database: not database.read_only)
-        with steps.step("Répartiteurs : lectures vers les seuls réplicas"):
+        with steps.step("HAProxy : lectures vers les seuls réplicas"):
             # A load balancer cuts the sessions of a server that it declares lost: readers come
             # back once it has stopped counting the new primary among the replicas.
             try:
@@ -107,7 +107,7 @@ def run(
             except CitadelleError:
                 # Writes go on already, on the new primary: there is nothing to undo.
                 late = (
-                    "Bascule faite, mais un répartiteur envoyait encore des lectures au nouveau "
+                    "Bascule faite, mais un HAProxy envoyait encore des lectures au nouveau "
                     "primaire : des lecteurs ont pu voir une erreur."
                 )
             held.resume()

@@ -177,7 +177,7 @@ def wait_quorum(cluster: Cluster, but: Sequence[str] = ()) -> None:
             return None
         if alarmed := next((m for m in members if m.alarm), None):
             raise CitadelleError(f"{alarmed.problem}.")
-        return ", ".join(f"{m.name} muet" for m in members if not m.healthy) or "pas de chef"
+        return ", ".join(f"{m.name} muet" for m in members if not m.healthy) or "pas de leader"
 
     advice = "Voir « invoke logs --node etcd1 » ; un membre abîmé : « invoke node.rebuild »."
     wait_until(missing, "Quorum d'etcd", QUORUM_SECONDS, advice)

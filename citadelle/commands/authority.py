@@ -63,7 +63,7 @@ def certs_import(_c: Context, file: list[str]) -> None:
         if not file:
             raise CitadelleError("--file : donnez les certificats signés, et leur chaîne.")
         cluster = current_cluster()
-        grid = table("Signés par le site", "Plan", "Nom", "Racine", "Fin")
+        grid = table("Signés par le site", "Autorité", "Nom", "Racine", "Fin")
         for plane, signed in imports.run(cluster, [Path(one) for one in file]).items():
             for name, chain in signed.items():
                 end = min(one.not_valid_after_utc for one in chain)

@@ -88,7 +88,7 @@ def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
 
 @task(name="list", help={"detail": "Aussi les usages et l'empreinte.", **JSON})
 def certs_list(_c: Context, detail: bool = False, json: bool = False) -> None:
-    """Montrer chaque certificat : plan, noms, fin."""
+    """Montrer chaque certificat : autorité, noms, fin."""
     from citadelle import pki
     from citadelle.observe import show
 

@@ -80,13 +80,13 @@ def promote(
 @task(
     help={
         "confirm": CONFIRM,
-        "rebuild": "Recopier un PostgreSQL que Patroni ne peut pas rembobiner.",
+        "rebuild": "Recopier un PostgreSQL sur lequel pg_rewind échoue.",
     }
 )
 def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     """Réintégrer le centre perdu, puis lui rendre le primaire.
 
-    Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL sont rembobinés.
+    Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL passent par pg_rewind.
     Exemple : invoke dr.failback
     """
     from citadelle.recovery import failback as failback_

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
         "passwords": "Les mots de passe que seuls connaissent les composants.",
         "certificates": "Tous les certificats, avec de nouvelles clés.",
         "all": "Tout ce que seul le cluster connaît : mots de passe, certificats, autorités.",
-        "authority": "L'autorité d'un plan, à répéter ; « internes » : de tous ceux du cluster.",
+        "authority": "Une autorité, à répéter ; « internes » : toutes celles du cluster.",
         **DRAIN,
         **PATIENCE,
     },
@@ -78,7 +78,7 @@ def _planes(named: list[str]) -> list[str]:
     inner = [plane for plane in PLANES if plane not in OUTSIDE]
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
         known = ", ".join(("internes", *PLANES))
-        raise CitadelleError(f"Plan inconnu : {unknown[0]} (connus : {known}).")
+        raise CitadelleError(f"Autorité inconnue : {unknown[0]} (connues : {known}).")
     found = [plane for name in named for plane in (inner if name == "internes" else [name])]
     return list(dict.fromkeys(found))
 
@@ -92,7 +92,7 @@ def _show(cluster: Cluster) -> None:
     from citadelle.pki.overlap import Stage
     from citadelle.pki.site import folder
 
-    grid = table("Autorités", "Plan", "État", "Qui la connaît hors du cluster")
+    grid = table("Autorités", "Autorité", "État", "Qui la connaît hors du cluster")
     steps = {plane: overlap.stage(cluster.home, plane) for plane in PLANES}
     for plane, step in steps.items():
         grid.add_row(plane, step, OUTSIDE.get(plane, "–"))

@@ -26,7 +26,7 @@ BACKUP_ROLE = "citadelle_backup"
 PASSWORD_DOORS = {
     "postgresql-loopback": "PostgreSQL, superutilisateur, boucle locale du pod",
     "postgresql-replication": "PostgreSQL, réplication entre pods",
-    "postgresql-rewind": "PostgreSQL, rembobinage entre pods (base postgres)",
+    "postgresql-rewind": "PostgreSQL, pg_rewind entre pods (base postgres)",
     "postgresql-lookup": "PostgreSQL, recherche des empreintes par PgBouncer",
     "postgresql-application": "PostgreSQL, bases applicatives (5000, 5001, PgBouncer)",
     "pooler": "PgBouncer, bases mises en commun",

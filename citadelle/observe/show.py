@@ -39,13 +39,13 @@ def issued(found: Sequence[pki.Issued], *, detail: bool) -> Iterator[str]:
         return
     for plane, group in groupby(found, lambda certificate: certificate.plane):
         reasons = Counter(certificate.reason for certificate in group)
-        yield f"plan {plane} : {', '.join(f'{n} × {reason}' for reason, n in reasons.items())}"
+        yield f"autorité {plane} : {', '.join(f'{n} × {reason}' for reason, n in reasons.items())}"
 
 
 def certificates(rows: Sequence[pki.Row], *, detail: bool) -> Table:
     """Return the certificates as a table of 80 columns, one row each; wider with ``detail``."""
     more = ("Usages", "SHA-256") if detail else ()
-    columns = ("Plan", "Nom", "Noms portés", "Fin", "Jours", *more)
+    columns = ("Autorité", "Nom", "Noms portés", "Fin", "Jours", *more)
     grid = progress.table(quantity(len(rows), "certificat"), *columns, numbers=("Jours",))
     for row in rows:
         cells = [row.plane, row.name, ", ".join(row.sans), f"{row.expiry:%d/%m/%Y}"]
@@ -143,7 +143,7 @@ def cluster(status: Status) -> Table:
     title = f"Cluster {s.cluster_name} (ports publiés sur {where})"
     grid = progress.table(title, "Nœud", "Centre", "Rôle", "État", "TL", "Retard", "Adresse, ports")
     for etcd in status.etcd:
-        role = "etcd, chef" if etcd.leader else "etcd"
+        role = "leader etcd" if etcd.leader else "etcd"
         address = _address(status.topology, etcd.name, "dcs")
         dc = status.topology.datacenter(etcd.name)
         silent = "inconnu" if status.containers[etcd.name] == UNKNOWN else "muet"
@@ -171,7 +171,7 @@ def _remarks(status: Status) -> list[str]:
         holders = ", ".join(status.vip_holders) or "aucune machine joignable"
         found.append(f"Adresse virtuelle {address} : portée par {holders}.")
     if target := status.better_etcd_leader:
-        found.append(f"Chef d'etcd mal placé, {target} conviendrait mieux : « invoke up ».")
+        found.append(f"Leader etcd mal placé, {target} conviendrait mieux : « invoke up ».")
     if left := status.unstarted:
         found.append(f"Docker n'a pas su relancer {', '.join(left)} : « invoke start ».")
     if day := status.packages:
@@ -236,7 +236,7 @@ def _add_entrance(grid: Table, status: Status, node: str) -> None:
     grid.add_row(
         node,
         status.topology.datacenter(node),
-        "PgBouncer" if node in status.topology.pgbouncer else "répartiteur",
+        "PgBouncer" if node in status.topology.pgbouncer else "HAProxy",
         _state(health == "healthy", words.state(health)),
         "",
         "",

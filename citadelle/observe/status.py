@@ -155,7 +155,7 @@ class Status:
         found += dict.fromkeys(m.problem for m in self.etcd if not m.healthy)
         found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
         if sum(m.leader for m in self.etcd) != 1:
-            found.append("etcd n'a pas un chef et un seul")
+            found.append("etcd n'a pas un leader et un seul")
         return found + replication_problems(self.topology, self.members, self.paused)
 
     def summary(self) -> list[str]:

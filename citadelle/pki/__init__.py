@@ -275,12 +275,12 @@ def _alive(home: Home, plane: str, now: datetime) -> list[str]:
 
 
 def _refusal(home: Home, problem: Problem, alive: list[str]) -> str:
-    valid = f"alors que des certificats de ce plan sont encore valides ({_shortened(alive)})"
+    valid = f"alors que des certificats de cette autorité sont encore valides ({_shortened(alive)})"
     if problem.plane == "server":  # the cluster's identity
         return f"{problem}, {valid} : restaurez ce fichier."
     return (
         f"{problem}, {valid} : restaurez ce fichier, ou déplacez "
-        f"{store.directory(home, problem.plane)} ailleurs pour renouveler tout le plan, puis "
+        f"{store.directory(home, problem.plane)} ailleurs pour les renouveler tous, puis "
         "relancez « invoke certs »."
     )
 

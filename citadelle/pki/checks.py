@@ -99,10 +99,8 @@ def _chain(
     # Without its authority nothing can be said here: that file's absence is reported already.
     if stored.plane in signers or authorities[stored.plane].certificate is None:
         return
-    signer = f"par celle du plan « {signers[0]} »" if signers else "par une inconnue"
-    yield stored.problem(
-        f"n'est pas signé par l'autorité du plan « {stored.plane} », mais {signer}"
-    )
+    signer = f"par l'autorité « {signers[0]} »" if signers else "par une inconnue"
+    yield stored.problem(f"n'est pas signé par l'autorité « {stored.plane} », mais {signer}")
 
 
 def _dates(stored: Stored, now: datetime, days: int) -> Iterator[Problem]:

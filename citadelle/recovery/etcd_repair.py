@@ -90,7 +90,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     except CitadelleError:  # which may be why it is reset
         held = []
     if held:
-        raise CitadelleError(f"{held[0]}. Sans etcd, il serait rembobiné : décidez d'abord.")
+        raise CitadelleError(f"{held[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord.")
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
         lifecycle.stop_postgres(cluster)

@@ -178,12 +178,12 @@ def _await_member(client: Etcd, node: str) -> None:
 def _replicate(cluster: Cluster, steps: Steps, known: Journal, *, rebuild: bool) -> tuple[str, ...]:
     """Wait until the lost site's nodes stream; return those that had to be copied anew."""
     nodes = sight.lost(cluster.topology, cluster.pg)
-    with steps.step(f"{', '.join(nodes)} : rembobinage, réplication"):
+    with steps.step(f"{', '.join(nodes)} : pg_rewind, réplication"):
         late = _late(cluster, nodes, STREAM_SECONDS)
         if late and not rebuild:
             raise CitadelleError(
                 f"{', '.join(late)} ne réplique pas après {STREAM_SECONDS} s : Patroni n'a pas pu "
-                f"le rembobiner (« invoke logs --node {late[0]} »).\n« invoke dr.failback "
+                f"faire son pg_rewind (« invoke logs --node {late[0]} »).\n« invoke dr.failback "
                 "--rebuild » efface ses données et les recopie du primaire."
             )
     for node in late:

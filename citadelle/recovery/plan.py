@@ -24,7 +24,7 @@ STEPS = (
     "faire rejouer à {node} le WAL archivé qui lui manque, si le dépôt répond",
     "vérifier que {lost} n'est pas revenu entre-temps",
     "promouvoir {node} par Patroni, une fois éteint le bail de l'ancien primaire",
-    "écrire une ligne par le répartiteur et le PgBouncer du site distant",
+    "écrire une ligne par le HAProxy et le PgBouncer du site distant",
 )
 
 

@@ -111,7 +111,7 @@ def recreate(cluster: Cluster, node: str) -> Past:
     found = _past(cluster.topology, _once(cluster, node, copy=False))
     engine.containers.start(cluster.topology.container(node))
     wait_until(
-        lambda: None if alone(cluster, node) else "pas de chef, ou d'autres membres",
+        lambda: None if alone(cluster, node) else "pas de leader, ou d'autres membres",
         f"{node} seul membre du quorum",
         SINGLE_SECONDS,
         f"Voir « invoke logs --node {node} ».",

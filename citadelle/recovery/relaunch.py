@@ -89,12 +89,12 @@ def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) ->
 
 def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
     """Let direct clients in again, and wait until writes find their way."""
-    with steps.step("Répartiteurs : écritures vers ce primaire"):
+    with steps.step("HAProxy : écritures vers ce primaire"):
         engine.containers.start(*map(cluster.topology.container, cluster.haproxy))
         routing = Routing(cluster)
         wait_until(
             lambda: haproxy.writes_elsewhere(routing.routes(), leader),
-            "Répartiteurs",
+            "HAProxy",
             ROUTED_SECONDS,
             "Voir « invoke status ».",
             poll=haproxy.POLL_SECONDS,

@@ -26,7 +26,9 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
     try:
         lab.cut(arena)
         wait_until(
-            lambda: None if client.counter("etcd3", "etcd_server_has_leader") == 0 else "a un chef",
+            lambda: (
+                None if client.counter("etcd3", "etcd_server_has_leader") == 0 else "a un leader"
+            ),
             "etcd3",
             etcd.QUORUM_SECONDS,
         )

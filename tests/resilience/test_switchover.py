@@ -33,9 +33,9 @@ STEPS = (
     ("Consoles et garde", False),
     ("Fin des transactions longues", False),
     ("Bascule par Patroni", True),
-    ("Répartiteurs : écritures", True),
-    ("Répartiteurs : lectures", True),
-    ("Chef d'etcd", False),
+    ("HAProxy : écritures", True),
+    ("HAProxy : lectures", True),
+    ("Leader etcd", False),
 )
 # Killed before the pause, and during it.
 PLAYED = ("Consoles et garde", "Bascule par Patroni")

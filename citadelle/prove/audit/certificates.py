@@ -100,14 +100,14 @@ def _planes(cluster: Cluster) -> Finding:
     def faults() -> Iterator[str]:
         keys = {authority.fingerprint(hashes.SHA256()) for authority in authorities.values()}
         if len(keys) != len(PLANES):
-            yield f"{len(keys)} autorités distinctes pour {len(PLANES)} plans"
+            yield f"{len(keys)} autorités distinctes pour {len(PLANES)} usages"
         for stored, certificate in _certificates(cluster):
             for plane, authority in authorities.items():
                 foreign = plane != stored.plane
                 if foreign and policy.is_issued_by(certificate, authority):
                     yield f"{stored.base}.crt : signé par l'autorité « {plane} »"
 
-    good = f"{len(PLANES)} autorités, aucune ne signe pour un autre plan"
+    good = f"{len(PLANES)} autorités, aucune ne signe pour un autre usage"
     return judged(faults(), good, LIST)
 
 
@@ -119,7 +119,7 @@ def _serials(cluster: Cluster) -> Finding:
             other = found.setdefault(certificate.serial_number, f"{plane}/{name}")
             if other != f"{plane}/{name}":
                 faults.append(f"{plane}/{name} : même numéro de série que {other}")
-    good = f"{len(found)} numéros de série, tous différents, tous plans confondus"
+    good = f"{len(found)} numéros de série, tous différents, toutes autorités confondues"
     return judged(faults, good, LIST)
 
 
@@ -130,7 +130,7 @@ def _no_login(cluster: Cluster) -> Finding:
         for name, certificate in certificates(cluster.home, "dcs-client")
         if name != AUTHORITY and certificate.subject.rdns
     ]
-    return judged(faults, "plan dcs-client : aucun certificat ne porte de CN", LIST)
+    return judged(faults, "autorité dcs-client : aucun certificat ne porte de CN", LIST)
 
 
 def _site(cluster: Cluster) -> Finding:
@@ -155,7 +155,7 @@ CONTROLS = (
     Control("CE-02", "Clés P-256 et SHA-256", (), _algorithms),
     Control("CE-03", "Certificats de courte durée", (), _short),
     Control("CE-04", "Clés privées illisibles aux autres comptes", (), _private_keys),
-    Control("CE-05", "Une autorité par plan", (), _planes),
+    Control("CE-05", "Une autorité par usage", (), _planes),
     Control("CE-06", "Numéros de série uniques", ("RFC 5280, 4.1.2.2",), _serials),
     Control("CE-07", "Aucun certificat ne vaut connexion à etcd", (), _no_login),
     Control("CE-08", "L'autorité du site ne vaut que pour les entrées", (), _site),

@@ -112,9 +112,9 @@ def _balancers_read_health_only(cluster: Cluster) -> Finding:
         address = cluster.topology.inside(node, "pg")
         code = https.request(tls, "GET", address, port, "/config", server_name=node).status_code
         if code != httpx.codes.FORBIDDEN:
-            yield f"GET /config par un répartiteur : {code}"
+            yield f"GET /config par un HAProxy : {code}"
 
-    good = "GET /config avec le certificat d'un répartiteur : 403"
+    good = "GET /config avec le certificat d'un HAProxy : 403"
     return judged(
         everywhere(cluster.pg, faults),
         good,
@@ -158,7 +158,7 @@ CONTROLS = (
     Control("PA-01", "Version corrigée de Patroni", (), _version),
     Control("PA-02", "Patroni exige un certificat pour toute requête", (), _loopback),
     Control("PA-03", "Modifier exige en plus le mot de passe", (), _change_needs_password),
-    Control("PA-04", "Un répartiteur ne lit que la santé", (), _balancers_read_health_only),
+    Control("PA-04", "Un HAProxy ne lit que la santé", (), _balancers_read_health_only),
     Control("PA-05", "La configuration partagée est celle du dépôt", (), _shared_configuration),
     Control("PA-06", "Ni commande ni adresse ne vient d'etcd", (), _suspicious),
 )

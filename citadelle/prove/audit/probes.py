@@ -42,7 +42,7 @@ class Entrance:
 
     def __str__(self) -> str:
         place = self.place
-        return f"{place.node}, porte « {self.door.name} » ({place.host}:{place.port})"
+        return f"{place.node}, port « {self.door.name} » ({place.host}:{place.port})"
 
 
 def entrances(topology: Topology) -> tuple[Entrance, ...]:

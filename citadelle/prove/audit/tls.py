@@ -77,7 +77,7 @@ def _modern(cluster: Cluster) -> Finding:
         if version != "TLSv1.3" or suite not in SUITES
     ]
     suites = ", ".join(sorted({suite for _, suite in seen.values()}))
-    good = f"{len(seen)} portes : TLSv1.3 ; suites négociées : {suites}"
+    good = f"{len(seen)} ports : TLSv1.3 ; suites négociées : {suites}"
     return judged(faults, good, _command(cluster, "-tls1_3"))
 
 
@@ -95,7 +95,7 @@ def _no_downgrade(cluster: Cluster) -> Finding:
         for entrance, reason in found.items()
         if not re.search(_refusal(entrance.door), reason)
     ]
-    good = f"{len(found)} portes : TLS 1.2 et antérieurs refusés par une alerte TLS"
+    good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
     if client_tls.is_lowered(cluster.settings):
         good += " ; celles des applications : voir TL-10"
     return judged(faults, good, _command(cluster, "-tls1_2"))
@@ -118,7 +118,7 @@ def _old_clients(cluster: Cluster) -> Finding:
                 yield f"{entrance} : suite faible : {why or 'acceptée'}"
 
     good = (
-        f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} portes des applications acceptent "
+        f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} ports des applications acceptent "
         f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.SUITES)}"
     )
     option = f"-tls1_2 -cipher '{weak}:@SECLEVEL=0'"
@@ -137,7 +137,7 @@ def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
 def _without_certificate(cluster: Cluster) -> Finding:
     found = probes.mutual(cluster.topology)
     contexts = {entrance: probes.context(cluster, entrance.door, None) for entrance in found}
-    good = f"{len(found)} portes internes : alerte certificate_required"
+    good = f"{len(found)} ports internes : alerte certificate_required"
     command = probes.tls_command(cluster, found[0], "-tls1_3", None)
     return judged(_taken(contexts, "REQUIRED"), good, command)
 
@@ -158,7 +158,9 @@ def _other_planes(cluster: Cluster) -> Finding:
             entrance: probes.context(cluster, entrance.door, shown) for entrance in elsewhere
         }
         faults += _taken(contexts, "UNKNOWN_CA|BAD_CERTIFICATE")
-    good = f"{len(found)} portes × certificats des autres plans : tous refusés par une alerte TLS"
+    good = (
+        f"{len(found)} ports × certificats des autres autorités : tous refusés par une alerte TLS"
+    )
     stranger = next(shown for shown in strangers if shown[0] != found[0].door.client_plane)
     return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", stranger))
 
@@ -188,7 +190,7 @@ def _served(cluster: Cluster) -> Finding:
             if served not in map(inventory.get, wanted):
                 yield f"{entrance} : certificat autre que celui de l'inventaire"
 
-    good = f"{len(_all(cluster))} portes : celui de l'inventaire, vérifié"
+    good = f"{len(_all(cluster))} ports : celui de l'inventaire, vérifié"
     return judged(faults(), good, _command(cluster, "-tls1_3 -showcerts"))
 
 
@@ -251,7 +253,7 @@ def _bounded(cluster: Cluster) -> Finding:
             if not re.search(rf"tcp dport {port} .*ct count over \d", rules):
                 yield f"port {port} sans borne : un flot muet le fermerait aux autres"
 
-    good = f"{', '.join(cluster.topology.holders)} : chaque porte est bornée"
+    good = f"{', '.join(cluster.topology.holders)} : chaque port est borné"
     return judged(
         everywhere(cluster.topology.holders, faults),
         good,
@@ -262,9 +264,9 @@ def _bounded(cluster: Cluster) -> Finding:
 CONTROLS = (
     Control("TL-01", "TLS 1.3 et chiffrement authentifié partout", (ANSSI + "R3",), _modern),
     Control("TL-02", "Aucune version antérieure", (ANSSI + "R1", ANSSI + "R4"), _no_downgrade),
-    Control("TL-03", "Portes internes : certificat exigé", (), _without_certificate),
-    Control("TL-04", "Le certificat d'un autre plan n'ouvre rien", (), _other_planes),
-    Control("TL-05", "Chaque porte sert le certificat prévu", (), _served),
+    Control("TL-03", "Ports internes : certificat exigé", (), _without_certificate),
+    Control("TL-04", "Le certificat d'une autre autorité n'ouvre rien", (), _other_planes),
+    Control("TL-05", "Chaque port sert le certificat prévu", (), _served),
     Control("TL-06", "Rien ne répond en clair", (), _clear),
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
     Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _bounded),

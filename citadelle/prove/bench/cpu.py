@@ -27,6 +27,8 @@ done 2>/dev/null || true
 """
 # What the table shows, in the order of the path; containers without the cluster's name.
 CLIENT, PLAIN = "client", "HAProxy simple"
+# A component's name is a key of bench.json; these are shown under another.
+LABELS = {"répartiteurs": "HAProxy"}
 
 
 def components(topology: Topology, leader: str) -> dict[str, tuple[str, ...]]:

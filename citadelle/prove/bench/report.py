@@ -14,6 +14,7 @@ from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console
 from citadelle.model.topology import Topology
 from citadelle.prove.bench import result
+from citadelle.prove.bench.cpu import LABELS
 from citadelle.prove.bench.plan import SESSION, BenchPlan
 from citadelle.prove.bench.result import Measure, Row
 
@@ -37,7 +38,7 @@ def processor(rows: list[Row]) -> Table:
     title = f"Temps processeur, {rows[0].workload} (µs par {one})"
     grid = progress.table(title, "Composant", *paths, numbers=paths)
     for part in rows[0].cpu:
-        grid.add_row(part, *(amount(row.cpu[part]) for row in rows))
+        grid.add_row(LABELS.get(part, part), *(amount(row.cpu[part]) for row in rows))
     grid.add_row("total", *(amount(row.total) for row in rows))
     return grid
 
@@ -69,7 +70,7 @@ def page(
         verdict=f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence.",
         cluster=topology.settings.cluster_name,
     )
-    parts = tuple(found[0].cpu)
+    parts = {part: LABELS.get(part, part) for part in found[0].cpu}
     return pages.render(
         "prove/templates/bench.html.j2", head, plan=plan, rows=found, parts=parts, pooled=pooled
     )

@@ -109,7 +109,7 @@ def show(topology: Topology, fault: Fault, runs: int) -> None:
         )
     console.print("  1. cluster sain exigé ; charge par le pooler et en direct, veilleur")
     console.print("  2. la panne, puis la remise en état, quoi qu'il arrive")
-    console.print("  3. cluster sain de nouveau ; grand livre des écritures comparé au primaire")
+    console.print("  3. cluster sain de nouveau ; écritures acquittées comparées au primaire")
     console.print(f"  Attendu : {fault.expectation}")
     console.print(f"  Essais : {runs}. Rapport : reports/chaos.html, reports/chaos.json")
 

@@ -74,7 +74,7 @@ class Field:
     def etcd_leader(self) -> str:
         """The etcd member that led when this was first asked."""
         members = Etcd(self.cluster).members()
-        return _known(next((m.name for m in members if m.leader), None), "chef d'etcd")
+        return _known(next((m.name for m in members if m.leader), None), "leader etcd")
 
     @property
     def etcd_followers(self) -> tuple[str, ...]:

@@ -69,11 +69,11 @@ def _learns(cluster: Cluster, node: str) -> bool:
 FAULTS = (
     Fault(
         name="etcd-membre-tue",
-        title="Membre d'etcd tué (son chef)",
-        what="Le chef d'etcd tué (-9), c'est le pire des trois membres ; absent dix secondes.",
+        title="Membre d'etcd tué (son leader)",
+        what="Le leader etcd tué (-9), c'est le pire des trois membres ; absent dix secondes.",
         inject=_kill_member,
         restore=containers.revive,
-        expectation="Pas de bascule : les deux autres élisent un chef, et Patroni passe à eux.",
+        expectation="Pas de bascule : les deux autres élisent un leader, et Patroni passe à eux.",
         hold_seconds=MEMBER_SECONDS,
         promotes=False,
         max_gap_seconds=2,
@@ -81,11 +81,11 @@ FAULTS = (
     ),
     Fault(
         name="etcd-chef-et-primaire-tues",
-        title="Chef d'etcd et pod du primaire tués ensemble",
+        title="Leader etcd et pod du primaire tués ensemble",
         what="Les deux tués (-9) d'un coup ; absents douze secondes.",
         inject=_kill_both,
         restore=containers.revive,
-        expectation="Comme le pod tué, une fois qu'etcd s'est donné un autre chef.",
+        expectation="Comme le pod tué, une fois qu'etcd s'est donné un autre leader.",
         hold_seconds=SUCCESSION_SECONDS + ELECTION_SECONDS,
         max_gap_seconds=BOTH_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
@@ -95,7 +95,7 @@ FAULTS = (
     Fault(
         name="etcd-quorum-perdu",
         title="Quorum d'etcd perdu, puis revenu",
-        what="Deux membres sur trois tués (-9), dont le chef, puis relancés.",
+        what="Deux membres sur trois tués (-9), dont le leader, puis relancés.",
         inject=_kill_quorum,
         restore=containers.revive,
         expectation="Le primaire se rétrograde : aucune écriture tant que le quorum manque.",

@@ -69,11 +69,11 @@ FAULTS = (
     ),
     Fault(
         name="guetteur-fige",
-        title="Guetteur figé, puis pod du primaire tué (-9)",
+        title="Agent de failover figé, puis pod du primaire tué (-9)",
         what="SIGSTOP du programme qui surveille le primaire, puis la même mort.",
         inject=_kill_unwatched,
         restore=containers.revive,
-        expectation="Le bail décide, comme sans guetteur.",
+        expectation="Le bail décide, comme sans agent de failover.",
         hold_seconds=SUCCESSION_SECONDS,
         leased=True,
         max_gap_seconds=LEASE_GAP_SECONDS,

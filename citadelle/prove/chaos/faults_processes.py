@@ -79,7 +79,7 @@ FAULTS = (
         what="SIGSTOP du démon, PostgreSQL continue ; SIGCONT seize secondes plus tard.",
         inject=_freeze_patroni,
         restore=containers.revive,
-        expectation="Le réplica lui succède ; au réveil, l'ancien se rembobine.",
+        expectation="Le réplica lui succède ; au réveil, l'ancien passe par pg_rewind.",
         # It still commits: it is waited for as an overloaded one is.
         hold_seconds=2 * SUCCESSION_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,

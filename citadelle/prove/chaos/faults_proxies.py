@@ -34,7 +34,7 @@ def _crash_gateway(field: Field) -> None:
 FAULTS = (
     Fault(
         name="repartiteur-tue",
-        title="Répartiteur tué",
+        title="HAProxy tué",
         what="Le premier HAProxy tué (-9), absent dix secondes.",
         inject=_kill_balancer,
         restore=containers.revive,
@@ -46,7 +46,7 @@ FAULTS = (
     ),
     Fault(
         name="repartiteur-recharge",
-        title="Répartiteur rechargé sous charge",
+        title="HAProxy rechargé sous charge",
         what="Le premier HAProxy relit ses fichiers (SIGUSR2) ; l'ancien processus finit en 60 s.",
         inject=_reload_balancer,
         restore=containers.revive,
@@ -74,7 +74,7 @@ FAULTS = (
         what="Processus HAProxy du pod du primaire tué (-9) ; le moteur relance le conteneur.",
         inject=_crash_gateway,
         restore=containers.revive,
-        expectation="Pas de bascule : la porte du pod se rouvre seule, les clients y reviennent.",
+        expectation="Pas de bascule : le port du pod se rouvre seul, les clients y reviennent.",
         max_gap_seconds=2,
         max_pooled_errors=IN_FLIGHT,
         promotes=False,

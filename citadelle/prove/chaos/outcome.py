@@ -156,7 +156,8 @@ class Outcome:
             found += (
                 [f"{quantity(seen.phantom, 'écriture fantôme')} ({name})"] if seen.phantom else []
             )
-            found += [f"grand livre non comparé ({name}) : {seen.unknown}"] if seen.unknown else []
+            if seen.unknown:
+                found.append(f"écritures acquittées non comparées ({name}) : {seen.unknown}")
         return found
 
     def dual(self) -> list[str]:

@@ -20,7 +20,7 @@ from citadelle.prove.chaos.outcome import Outcome
 from citadelle.prove.chaos.summary import Line, headlines, lines
 
 STEM = "chaos"
-NUMBERS = ("Perdues", "Coupure", "Succession", "Pooler", "Direct", "Santé")
+NUMBERS = ("Perdues", "Coupure", "Failover", "Pooler", "Direct", "Santé")
 
 
 def catalogue() -> Table:

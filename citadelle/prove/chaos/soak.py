@@ -111,4 +111,4 @@ class Soak:
                 total += len(rows)
             for run, sent in self.runs.items():
                 primary.erase(run, sent)
-        return f"tout le grand livre y est ({quantity(total, 'écriture')})"
+        return f"toutes les écritures acquittées y sont ({quantity(total, 'écriture')})"

@@ -69,7 +69,7 @@ def headlines(found: Sequence[Line]) -> tuple[Headline, Headline]:
         _headline(
             f"{quantity(lost, 'écriture acquittée perdue')} ou fantôme",
             lost,
-            f"{uncompared} grands livres sur {2 * runs} non comparés",
+            f"écritures acquittées non comparées {uncompared} fois sur {2 * runs}",
             uncompared or not runs,
         ),
         _headline(

@@ -97,7 +97,7 @@ class Primary:
                 return " ".join(str(error).split())
             return None
 
-        what = "Comparaison du grand livre au primaire"
+        what = "Comparaison des écritures acquittées au primaire"
         wait_until(attempt, what, READ_SECONDS, "Voir « invoke status ».")
         return found[-1]
 

@@ -68,7 +68,7 @@ def main(
         except KeyboardInterrupt:
             load.stop()
             console.print("Interrompu : voici les résultats jusqu'ici.")
-        console.print("Comparaison du grand livre au primaire…")
+        console.print("Comparaison des écritures acquittées au primaire…")
     result = replace(load.result, mixed=workload.report) if workload else load.result
     report.show(result)
     report.write(result, cluster.topology, reports)

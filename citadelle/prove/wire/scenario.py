@@ -50,7 +50,7 @@ class Scenario:
         return (
             ("Écritures et lectures par chaque entrée", self.every_entrance),
             ("Lecture directe dans un pod", self.direct),
-            ("Mots de passe faux à chaque porte", self.wrong_passwords),
+            ("Mots de passe faux sur chaque port", self.wrong_passwords),
             ("Annulation de requêtes", self.cancels),
             ("Pages d'administration", self.pages),
             ("Alerte envoyée", self.alert),

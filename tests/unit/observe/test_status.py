@@ -199,7 +199,7 @@ def test_misplaced_etcd_leader_is_told(chief: str, expected: str | None) -> None
     found = Status(TOPOLOGY, "ca.crt", [replica("leader", "running", "pg1")], etcd, HEALTH)
 
     assert found.as_json()["better_etcd_leader"] == expected
-    assert ("Chef d'etcd mal placé" in printed(found)) is (expected is not None)
+    assert ("Leader etcd mal placé" in printed(found)) is (expected is not None)
 
 
 def printed(found: Status) -> str:

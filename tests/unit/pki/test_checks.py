@@ -57,7 +57,7 @@ DAMAGE: dict[str, tuple[Callable[[Home], object], str]] = {
         lambda h: copy(h, "rest/pg2.key", "rest/pg1.key"),
         "pg1.key : ne correspond pas à pg1.crt",
     ),
-    "other plane": (lambda h: copy(h, "tunnel/pg1.crt", "rest/pg1.crt"), "plan « tunnel »"),
+    "other plane": (lambda h: copy(h, "tunnel/pg1.crt", "rest/pg1.crt"), "autorité « tunnel »"),
     "other name": (lambda h: forge(h, dns=("pg2",)), "noms (SAN) « pg2 », attendu « pg1 »"),
     "other usage": (lambda h: forge(h, client=True), "« serveur, client », attendu « serv"),
     "other subject": (lambda h: forge(h, common_name="pg2"), "sujet « CN=pg2 », attendu"),
@@ -109,8 +109,8 @@ def test_certificate_of_another_plane_is_refused_by_name(home: Home) -> None:
     copy_pair(home, "tunnel/pg1", "server/pg1")
 
     assert (
-        "build/pki/server/pg1.crt : n'est pas signé par l'autorité du plan « server », "
-        "mais par celle du plan « tunnel »"
+        "build/pki/server/pg1.crt : n'est pas signé par l'autorité « server », "
+        "mais par l'autorité « tunnel »"
     ) in refusal(home)
 
 
@@ -119,7 +119,7 @@ def test_certificate_of_an_unknown_authority_is_refused(home: Home, tmp_path: Pa
     other = issue(tmp_path / "autre")
     (home.pki / "rest/pg1.crt").write_bytes((other.pki / "rest/pg1.crt").read_bytes())
 
-    assert "plan « rest », mais par une inconnue" in refusal(home)
+    assert "autorité « rest », mais par une inconnue" in refusal(home)
 
 
 @pytest.mark.parametrize("name", ["pg1", "ca"])

@@ -28,7 +28,7 @@ BAD = {
     "perdue": ({"pooled": replace(QUIET, lost=1)}, "1 écriture acquittée perdue (pooler)"),
     "perdue en direct": ({"direct": replace(QUIET, lost=2)}, "2 écritures acquittées perdues"),
     "fantôme": ({"direct": replace(QUIET, phantom=3)}, "3 écritures fantômes (direct)"),
-    "inconnue": ({"pooled": replace(QUIET, unknown="muet")}, "grand livre non comparé"),
+    "inconnue": ({"pooled": replace(QUIET, unknown="muet")}, "écritures acquittées non comparées"),
     "coupure": ({"fault": TARGET, "pooled": replace(QUIET, gap=4.1)}, "4,1 s sans écriture"),
     "aucune écriture": ({"pooled": NOTHING}, "aucune écriture acquittée (pooler)"),
     "aucune en direct": ({"direct": NOTHING}, "aucune écriture acquittée (direct)"),

@@ -63,16 +63,17 @@ HEADLINES = {
     ),
     "non comparé": (
         {"pooled": replace(QUIET, unknown="muet")},
-        ("✘ Non vérifié : 1 grands livres sur 4 non comparés.", KEPT[1]),
+        ("✘ Non vérifié : écritures acquittées non comparées 1 fois sur 4.", KEPT[1]),
     ),
     "rien écrit": (
         {"pooled": NOTHING, "direct": NOTHING},
-        ("✘ Non vérifié : 2 grands livres sur 4 non comparés.", KEPT[1]),
+        ("✘ Non vérifié : écritures acquittées non comparées 2 fois sur 4.", KEPT[1]),
     ),
     "perdue et non comparé": (
         {"pooled": replace(QUIET, unknown="muet"), "direct": replace(QUIET, lost=1)},
         (
-            "✘ 1 écriture acquittée perdue ou fantôme (1 grands livres sur 4 non comparés).",
+            "✘ 1 écriture acquittée perdue ou fantôme "
+            "(écritures acquittées non comparées 1 fois sur 4).",
             KEPT[1],
         ),
     ),

@@ -7,7 +7,7 @@ import invoke
 import pytest
 
 from citadelle.base import commit, pages, release
-from citadelle.base.workspace import Home
+from citadelle.base.workspace import ROOT, Home, version
 from tests import operator
 
 
@@ -51,3 +51,10 @@ def test_reports_name_it():
     page = pages.render("base/page.html.j2", pages.Head("essai", datetime.now(UTC), None, ""))
 
     assert f"Citadelle {release.current()}" in page
+
+
+def test_changelog_begins_with_it():
+    """A new number comes with its section."""
+    sections = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")
+
+    assert sections[1].startswith(f"{version()} (")

@@ -24,10 +24,19 @@ from tests.unit import bundles
 
 pytestmark = pytest.mark.lengthy
 
-# Answers what is asked of an engine before anything starts; AUTHORITY has a cluster there.
+# Notes what the engine's client is asked.
 DOCKER = """#!/bin/sh
 echo "$*" >> "$0.log"
-case "$1 $2" in "volume ls") echo "$AUTHORITY" ;; esac
+"""
+# `citadelle`, with what is asked of an engine before anything starts; AUTHORITY has a cluster.
+WITH_ENGINE = """
+import os, types
+from citadelle.clients import engine
+from citadelle.commands.__main__ import main
+volume = types.SimpleNamespace(labels={"ca": os.environ.get("AUTHORITY")})
+engine.require = lambda: None
+engine.volumes.find = lambda *_, **labels: [volume]
+main()
 """
 
 
@@ -42,6 +51,7 @@ def docker(tmp_path_factory):
     path = tmp_path_factory.mktemp("bin") / "docker"
     path.write_text(DOCKER)
     path.chmod(0o755)
+    path.with_suffix(".log").touch()
     return path
 
 
@@ -52,6 +62,7 @@ def installed(tmp_path_factory, docker):
     before = state(found.path)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", f"{docker.parent}:/usr/bin:/bin")
+        patch.setenv("DOCKER_HOST", f"unix://{docker}.sock")
         patch.setenv("COLUMNS", "200")
         patch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
         yield found
@@ -147,6 +158,7 @@ def test_second_folder_is_another_cluster(installed, site, tmp_path):
         from citadelle.clients import engine
         from citadelle.commands.__main__ import main
         engine.names = lambda kind, **labels: ["a volume of the first"]
+        engine.networks.everything = list
         main()"""
     installed.succeed(folder, "-c", code, "env", program="python")
     second, usual = Cluster.load(Home(folder)), env.defaults()
@@ -161,12 +173,12 @@ def test_copied_env_does_not_reach_the_first_cluster(installed, site, docker, tm
     """`restart` goes by the containers' names."""
     for file in (site.home.env_file, site.home.machines):
         shutil.copy(file, tmp_path)
-    first = {"AUTHORITY": pki.fingerprint(site.home)}
-    said = refusal(installed.run(tmp_path, "restart", "--node=pg1", **first))
+    first = {"AUTHORITY": pki.fingerprint(site.home), "program": "python"}
+    said = refusal(installed.run(tmp_path, "-c", WITH_ENGINE, "restart", "--node=pg1", **first))
 
     assert f"« {site.name} » existe déjà" in said
     assert "restart" not in docker.with_suffix(".log").read_text()
-    assert "server" in installed.succeed(site.home.path, "certs.list", **first)
+    assert "server" in installed.succeed(site.home.path, "-c", WITH_ENGINE, "certs.list", **first)
 
 
 def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_path):
@@ -202,7 +214,8 @@ def test_site_accepts_its_own_deviations(installed, tmp_path):
 @pytest.fixture(scope="module")
 def bundle(installed, site):
     """A bundle of the project alone: the other parts need an engine."""
-    installed.succeed(site.home.path, "airgap.export", "--only=repository")
+    argv = ("-c", WITH_ENGINE, "airgap.export", "--only=repository")
+    installed.succeed(site.home.path, *argv, program="python")
     (folder,) = (site.home.path / "dist").iterdir()
     return folder
 
@@ -262,8 +275,8 @@ def test_changed_installation_is_not_exported(installed, site, tmp_path):
     """As a checkout that differs from its commit."""
     shutil.copytree(installed.package.parent, tmp_path / "lib")
     (tmp_path / "lib/citadelle/_project/bootstrap").write_text("autre chose")
-    argv = ("airgap.export", "--only=repository", f"--to={tmp_path / 'dist'}")
-    done = installed.run(site.home.path, *argv, PYTHONPATH=str(tmp_path / "lib"))
+    argv = ("-c", WITH_ENGINE, "airgap.export", "--only=repository", f"--to={tmp_path / 'dist'}")
+    done = installed.run(site.home.path, *argv, program="python", PYTHONPATH=str(tmp_path / "lib"))
 
     assert "bootstrap a changé depuis l'installation" in refusal(done)
     assert not (tmp_path / "dist").exists()

@@ -7,6 +7,7 @@ datacenters: [dc1, remote]
 machines:
   # Le laboratoire : une seule machine, celle-ci, dont les nœuds jouent deux centres de données.
   laboratoire:
+    # Le moteur est détecté ; pour le choisir (docs/podman.md) : « engine: podman » ou « engine: docker ».
     nodes:
       # etcd (1, 3 ou 5) : la majorité dans le centre préféré, ou un par centre s'il y en a trois
       # (docs/centres.md). « rack » : ce qui tombe ensemble ; le leader etcd évite celui du primaire.

@@ -174,7 +174,7 @@ def airgap(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["cluster"])
 def engine(session: nox.Session) -> None:
-    """Docker de Debian testing, magasin containerd : up, failover, audit, bundles aller-retour."""
+    """Docker de Debian testing, puis Podman seul : up, failover, audit, bundles aller-retour."""
     _layer(session, "engine", "--durations=8")
 
 

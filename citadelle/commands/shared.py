@@ -69,8 +69,8 @@ def operator(resume: str = "« invoke up » reprend où il en était") -> Iterat
 
 # They only change this machine's files and images.
 LOCAL = ("env", "certs", "build", "vault.export", "vault.import")
-# An older Citadelle may run them: they save, or start again what is there.
-ANY_VERSION = (*LOCAL, "start", "backup", "backup.export")
+# An older Citadelle may run them: they save, start again what is there, or end an outage.
+ANY_VERSION = (*LOCAL, "start", "backup", "backup.export", "failover", "dr.promote")
 # They may begin in an empty folder.
 CREATING = ("env", "certs", "vault.import")
 

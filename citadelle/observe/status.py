@@ -11,6 +11,7 @@ from typing import Any
 
 from citadelle import pki
 from citadelle.backup import backups, drilled, mirror, repository, vault
+from citadelle.base import release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
@@ -154,7 +155,7 @@ class Status:
         found += dict.fromkeys(m.problem for m in self.etcd if not m.healthy)
         found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
         if sum(m.leader for m in self.etcd) != 1:
-            found.append("etcd n'a pas un chef et un seul")
+            found.append("etcd n'a pas un leader et un seul")
         return found + replication_problems(self.topology, self.members, self.paused)
 
     def summary(self) -> list[str]:
@@ -215,6 +216,7 @@ class Status:
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance
             and {key: getattr(self.maintenance, key) for key in ("machine", "who", "since")},
+            **release.as_json(),
             "silent_machines": [*self.silent],
             "virtual_address": (
                 {"address": self.topology.vip, "holders": self.vip_holders}

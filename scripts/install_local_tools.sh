@@ -35,7 +35,6 @@ readonly SYSTEMD=/etc/systemd/system
 # Une machine qui a cette unité est une machine Podman (citadelle/clients/tunnel.py).
 readonly PODMAN_UNIT=podman-citadelle.socket PODMAN_HOST=unix:///run/podman-citadelle.sock
 readonly PODMAN_OLDEST=5.4 BRIDGES=ctd+
-readonly SCOPES=$SYSTEMD/libpod-.scope.d/citadelle.conf
 readonly ENGINE_LOG=/var/log/citadelle-dockerd.log
 readonly ENGINE_DEADLINE=120  # secondes ; après une coupure, le démon relève d'abord chaque conteneur
 readonly ANSWER_TIMEOUT=20    # secondes pour une réponse d'un démon, même chargé
@@ -565,13 +564,10 @@ refuse_data() {
         "d'abord les nœuds de cette machine (docs/podman.md)."
 }
 
-# À l'arrêt de la machine, systemd ne touche aux conteneurs qu'après leur arrêt ordonné.
-scopes() { printf '[Unit]\nBefore=citadelle-noeuds.service\n'; }
-
 podman_ready() {
     local file
     for file in "$SERVER_FILES"/podman-citadelle.*; do cmp -s "$file" "$SYSTEMD/${file##*/}" || return; done
-    [[ -d $OPERATORS || $SERVER == 0 ]] && cmp -s "$SCOPES" <(scopes) &&
+    [[ -d $OPERATORS || $SERVER == 0 ]] &&
         systemctl is-enabled --quiet "$PODMAN_UNIT" && systemctl is-active --quiet "$PODMAN_UNIT"
 }
 
@@ -579,9 +575,8 @@ install_podman() {
     require_recent_podman
     [[ -e $SYSTEMD/$PODMAN_UNIT || ! -d /var/lib/docker/volumes ]] || ! have dockerd || refuse_data docker
     groupadd --system --force docker
-    install -d -m 0755 "${REVIVE%/*}" "${SCOPES%/*}"
+    install -d -m 0755 "${REVIVE%/*}"
     [[ $SERVER == 0 ]] || install -d -m 0770 -g docker "$OPERATORS"
-    scopes | install -m 0644 /dev/stdin "$SCOPES"
     trust_bridges
     install -m 0644 "$SERVER_FILES"/podman-citadelle.* "$SYSTEMD"
     systemctl daemon-reload
@@ -603,7 +598,7 @@ trust_bridges() {
 leave_podman() {
     ! have podman || refuse_data podman
     systemctl disable --now --quiet "$PODMAN_UNIT" "${UNITS[@]}"
-    rm -f "$SYSTEMD"/podman-citadelle.* "$SCOPES"
+    rm -f "$SYSTEMD"/podman-citadelle.*
     systemctl daemon-reload
 }
 
@@ -671,7 +666,7 @@ unit_program() { if [[ -e $SERVER_FILES/$1-$ENGINE ]]; then echo "$SERVER_FILES/
 unit_text() {
     local changes=
     [[ $ENGINE == docker ]] ||
-        changes='/^Requires=docker/d; /^#.*Docker/d; s/^WantedBy=.*/WantedBy=multi-user.target/; s/docker.service/firewalld.service/'
+        changes='/^Requires=docker/d; /^#.*Docker/d; s/^WantedBy=.*/WantedBy=multi-user.target/; s/docker.service/firewalld.service podman-citadelle.service/'
     sed "$changes" "$SERVER_FILES/$1.service"
 }
 

@@ -71,6 +71,8 @@ def service(docker: Mapping[str, Any], holder: Mapping[str, Any]) -> dict[str, A
     found = {**docker, "tmpfs": tmpfs(docker.get("tmpfs", ()), from_root=from_root)}
     # It keeps one file, and empties it when full.
     found["logging"] = {"driver": "json-file", "options": {"max-size": "60m"}}
+    # As Docker does. At shutdown, systemd ends all of machine.slice before citadelle-noeuds can.
+    found["cgroup_parent"] = "system.slice"
     if holder:
         found["hostname"] = holder["hostname"]
     if docker.get("ports") and {"front", "out"} <= docker["networks"].keys():

@@ -1,0 +1,43 @@
+"""Dumps and exports go through the engine: each gives every byte, also to a slow reader."""
+
+import random
+import time
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, namespace, pipes
+from citadelle.clients.confined import Confined
+
+CONTENT = random.Random(50).randbytes(24 << 20)  # noqa: S311  # no secret
+
+
+@pytest.mark.parametrize("node", ["pg1", "pg2"])
+@pytest.mark.parametrize("way", ["run", "exec"])
+def test_stream_is_whole(cluster, node, way):
+    """The program ends long before its output is read; its exit code comes too."""
+    program = ("sh", "-c", "cat; exit 3")
+    line = engine.exec_command(cluster.topology.container(node), *program, stdin=True)
+    if way == "run":
+        box = Confined(namespace.image(cluster.topology, node), logged=False, init=True)
+        line = box.command(*program, stdin=True)
+    received = bytearray()
+
+    def read():
+        with pipes.through("cat", line, lambda entry: entry.write(CONTENT)) as lines:
+            for number, one in enumerate(lines):
+                received.extend(one)
+                time.sleep(0 if number % 1000 else 0.05)
+
+    with pytest.raises(CitadelleError, match="cat a échoué"):
+        read()
+    assert (len(received), hash(bytes(received))) == (len(CONTENT), hash(CONTENT))
+
+
+@pytest.mark.parametrize("node", ["pg1", "pg2"])
+def test_answer_is_whole(cluster, node):
+    """By the API."""
+    text = CONTENT[: 4 << 20].hex()
+    said = engine.execute(cluster.topology.container(node), "cat", stdin=text.encode())
+
+    assert (len(said), hash(said)) == (len(text), hash(text))

@@ -157,7 +157,7 @@ present() {
         compose) docker compose version >/dev/null 2>&1 ;;
         ca-certificates) [[ -s /etc/ssl/certs/ca-certificates.crt || -s /etc/pki/tls/certs/ca-bundle.crt ||
             -d /etc/pki/ca-trust/extracted/pem ]] ;;
-        mmdebstrap) [[ $FAMILY != apt ]] || have mmdebstrap ;;
+        mmdebstrap) [[ $FAMILY != apt || -n ${CITADELLE_BUNDLE:-} ]] || have mmdebstrap ;;
         patronictl) patronictl_ready ;;
         aardvark-dns | catatonit) have "$1" || compgen -G "/usr/lib*/podman/$1" >/dev/null ;;
         *) have "$1" ;;
@@ -564,6 +564,14 @@ refuse_data() {
         "d'abord les nœuds de cette machine (docs/podman.md)."
 }
 
+# Même désinstallé, ou rangé ailleurs.
+refuse_docker_data() {
+    if systemctl is-active --quiet docker || grep -qs data-root /etc/docker/daemon.json ||
+        compgen -G '/var/lib/docker/volumes/*_conf-*' >/dev/null; then
+        refuse_data docker
+    fi
+}
+
 podman_ready() {
     local file
     for file in "$SERVER_FILES"/podman-citadelle.*; do cmp -s "$file" "$SYSTEMD/${file##*/}" || return; done
@@ -573,7 +581,9 @@ podman_ready() {
 
 install_podman() {
     require_recent_podman
-    [[ -e $SYSTEMD/$PODMAN_UNIT || ! -d /var/lib/docker/volumes ]] || ! have dockerd || refuse_data docker
+    [[ $(podman info --format '{{.Host.NetworkBackend}}') == netavark ]] ||
+        die 2 "Podman doit employer netavark, pas CNI : « network_backend », dans containers.conf."
+    [[ -e $SYSTEMD/$PODMAN_UNIT ]] || refuse_docker_data
     groupadd --system --force docker
     install -d -m 0755 "${REVIVE%/*}"
     [[ $SERVER == 0 ]] || install -d -m 0770 -g docker "$OPERATORS"

@@ -23,6 +23,7 @@ from citadelle.model.settings import Settings
 from tests.machine import COMMAND_SECONDS, PATH, child, held
 
 ACCOUNT, PASSWORD = "exploitant", "l'été de $USER"
+QUIET = "PODMAN_IGNORE_CGROUPSV1_WARNING=1"
 BOOT_SECONDS = 180
 # Kept for the next run; out of the checkout, which the audit searches for secrets.
 CACHE = Path("/var/cache/citadelle-servers")
@@ -209,7 +210,7 @@ class Server:
         """Run a command there as root, as on its console."""
         enter = ["nsenter", f"--target={self.pid}", "--mount", "--net", "--pid", "--ipc", "--uts"]
         return subprocess.run(
-            [*enter, "env", "-i", f"PATH={PATH}", "HOME=/root", "LC_ALL=C.UTF-8", *argv],
+            [*enter, "env", "-i", f"PATH={PATH}", "HOME=/root", "LC_ALL=C.UTF-8", QUIET, *argv],
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             stdin=subprocess.DEVNULL,

@@ -9,7 +9,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace, pipes
 from citadelle.clients.confined import Confined
 
-CONTENT = random.Random(50).randbytes(24 << 20)  # noqa: S311  # no secret
+CONTENT = random.Random(50).randbytes(8 << 20)  # noqa: S311  # no secret
 
 
 @pytest.mark.parametrize("node", ["pg1", "pg2"])

@@ -54,6 +54,20 @@ def test_layers(server):
     said(server, f"{TARGET}/bootstrap", "nox", "-s", "etcd", "patroni", "haproxy")
 
 
+def test_rolling_update(server):
+    """Newer images replace every container, the holders of the pods' networks too."""
+    edition, shown = "-20990101-0000", "podman ps --format '{{.Image}}'"
+    before = server.sh(shown).split()
+    for stage in images.STAGES:
+        name = f"citadelle/{stage}:{images.tag_of(before[0])}"
+        server.sh(f"podman tag {name} {name}{edition}")
+
+    assert "Arrêt du cluster" not in invoke(server, "up")
+
+    assert [name.endswith(edition) for name in server.sh(shown).split()] == [True] * len(before)
+    assert json.loads(invoke(server, "plan", "--json"))["actions"] == []
+
+
 def test_no_way_out(server):
     """Podman masquerades HAProxy's network: without our table, a neighbour answers it."""
     call = f"podman exec citadelle-haproxy1 timeout 2 bash -c '</dev/tcp/{OPERATOR}/1'"

@@ -46,7 +46,23 @@ def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
 def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
     with common_wal_kept():
         _archive(rewind)
-        return _rewind(rewind, source)
+        done = _rewind(rewind, source)
+    if done:
+        _write_a_record(source["host"])
+    return done
+
+
+def _write_a_record(primary: str) -> None:
+    """A rewound node opens once it has replayed up to the primary's insert position.
+
+    After a WAL switch that is past a page header, which an idle primary sends with its next record.
+    """
+    try:
+        with Node().remote(primary, "rewind", dbname="postgres") as connection:
+            connection.execute("SET synchronous_commit = off")
+            connection.execute("SELECT pg_catalog.pg_current_xact_id()")
+    except psycopg.Error as error:
+        logging.warning("ce nœud attendra peut-être une écriture sur %s : %s", primary, error)
 
 
 require(Rewind, "_postgresql")

@@ -124,6 +124,20 @@ def test_failover_while_the_repository_is_away(scene, holder):
 
 
 @pytest.mark.slow
+def test_rewind_from_an_idle_primary(scene):
+    """Its last record is archive_timeout's WAL switch, and no application writes another."""
+    since, start = datetime.now(UTC), "SELECT pg_current_wal_insert_lsn()::text ~ '000028$'"
+    containers.kill(scene, scene.primary)
+    scene.wait_promoted(scene.standby)
+    until(lambda: scene.sql(scene.standby, start) == "t", "Changement de segment")
+    engine.containers.start(scene.container(scene.primary))
+
+    until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    log = scene.log(scene.primary, since)
+    assert ("pg_rewind exit code=0" in log, "attendra" in log) == (True, False)
+
+
+@pytest.mark.slow
 def test_rewind_behind_a_long_checkpoint(scene):
     """Replay starts many segments before the checkpoint's record; the others recycle them."""
     since = datetime.now(UTC)

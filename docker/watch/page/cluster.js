@@ -11,7 +11,7 @@ const sum = (values) => (values.length ? values.reduce((total, value) => total +
 
 function roleOf({ kind, answers }, get) {
   if (!answers) return "inconnu";
-  if (kind === "etcd") return get("etcd_server_is_leader") ? "chef" : "membre";
+  if (kind === "etcd") return get("etcd_server_is_leader") ? "leader" : "membre";
   if (kind !== "pg") return "répond";
   if (!get("patroni_postgres_running")) return "arrêté";
   if (get("patroni_primary")) return "primaire";

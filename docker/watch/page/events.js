@@ -6,7 +6,7 @@ import { STEP } from "./prometheus.js";
 // What a change of value says: a letter, the same on the chart and in the list, and a sentence.
 const TELL = {
   patroni_primary: ({ instance }, value) => value && ["P", `${instance} est devenu primaire`],
-  etcd_server_is_leader: ({ instance }, value) => value && ["E", `${instance} est devenu le chef d’etcd`],
+  etcd_server_is_leader: ({ instance }, value) => value && ["E", `${instance} est devenu le leader etcd`],
   up: ({ instance, job }, value) =>
     speaksForNode(job) && ["N", `${instance} ${value ? "répond de nouveau" : "ne répond plus"}`],
   patroni_postmaster_start_time: ({ instance }, value) =>

@@ -37,7 +37,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts, collations, declared
+from citadelle.databases import accounts, collations, declared, extensions
 from citadelle.deploy import compose, delivery, freshness, images, reloadable, validate
 from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import dns, preflight
@@ -318,7 +318,7 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     if everything := found.of(Kind.REPLACE_ALL):
         if everything[0].changes:
             # Once compose.env is this, nothing else says that old and new cannot work together.
-            lifecycle.have_images(cluster, steps)
+            _have_images(roll, found)
             files.replace(
                 cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
             )
@@ -331,7 +331,7 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
         steps.durations += lifecycle.up(cluster, _serving(found)).durations
         return scope
     if not found.online or found.observed.edition != images.current_edition():
-        lifecycle.have_images(cluster, steps)
+        _have_images(roll, found)
     _validate(roll, found)
     applied.record(cluster)
     compose.write(cluster)
@@ -340,6 +340,14 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     image = images.name(cluster.topology, "pod")
     _perform(roll, found.actions, partial(_deliver, roll, image, None))
     return replace(scope, force=False)
+
+
+def _have_images(roll: Roll, found: Plan) -> None:
+    """Have the images; refuse those on which a database would lose an extension."""
+    lifecycle.have_images(roll.cluster, roll.steps)
+    topology, leader = roll.cluster.topology, found.observed.health.leader
+    if leader and rollout.new_image(found.desired, found.observed, leader):
+        extensions.require_libraries(topology, leader, topology)
 
 
 def _serving(found: Plan) -> set[str]:

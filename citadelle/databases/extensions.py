@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
+from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
-from citadelle.deploy import render
+from citadelle.databases import collations
+from citadelle.deploy import images, libraries, render
 from citadelle.model.catalog import Extension
 from citadelle.model.topology import Topology
 
@@ -20,6 +24,13 @@ AVAILABLE = "SELECT name FROM pg_available_extensions WHERE name NOT IN ('dblink
 INSTALLED = """
 SELECT json_object_agg(extname, nspname)
 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace;
+"""
+# Each extension with each library that its functions are in.
+LIBRARIES = r"""
+SELECT coalesce(jsonb_agg(
+  DISTINCT ARRAY[extname::text, regexp_replace(probin, '.*/|\.so$', '', 'g')]), '[]')
+FROM pg_proc p JOIN pg_depend ON (classid, objid, deptype) = ('pg_proc'::regclass, p.oid, 'e')
+JOIN pg_extension e ON e.oid = refobjid WHERE probin IS NOT NULL;
 """
 
 
@@ -55,3 +66,26 @@ def create(
 def update_sql(oid: int) -> str:
     """Return SQL that brings one to the version of the image."""
     return render.template(TEMPLATE, extensions=(), update=oid, seconds=WAIT_SECONDS)
+
+
+def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
+    """Raise CitadelleError when the image of ``new`` lacks a library that a database uses now."""
+    running = engine.containers.get(topology.container(leader)).image_id
+    lost = libraries.names(topology.there(running, leader), topology.settings.pg_major)
+    lost -= libraries.names(images.name(new, "pg"), new.settings.pg_major)
+
+    def ask(sql: str, database: str) -> str:
+        return run_sql(topology, leader, collations.SESSION + sql, database=database)
+
+    used = [
+        printable(f"{library} (extension {extension}, base {database})")
+        for database in (collations.databases(ask) if lost else ())
+        for extension, library in json.loads(ask(LIBRARIES, database))
+        if library in lost
+    ]
+    if used:
+        raise CitadelleError(
+            f"La nouvelle image de PostgreSQL {new.settings.pg_major} n'a pas la bibliothèque "
+            f"{', '.join(used)}. Aucun nœud n'a été touché. Si son paquet a quitté PG_EXTENSIONS, "
+            "remettez-le ; sinon, exportez ses données et supprimez l'extension (DROP EXTENSION)."
+        )

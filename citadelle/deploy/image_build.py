@@ -19,7 +19,16 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.confined import Bind, Confined, Mount, Tmpfs, owned
-from citadelle.deploy import bundled, containers, debian, images, packages, shipping, tested
+from citadelle.deploy import (
+    bundled,
+    containers,
+    debian,
+    images,
+    libraries,
+    packages,
+    shipping,
+    tested,
+)
 from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
@@ -47,10 +56,16 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
     ``anew``, those with PostgreSQL in any case, from the packages of the day.
     """
     follow_edition(cluster.topology)
+    timescaledb = "timescaledb" in cluster.settings.preloaded
+    # By identifier: the new image may take the name of an earlier one.
+    earlier = engine.images.identifiers(f"{cluster.name}/pg").values() if timescaledb else ()
     _adopt(cluster, steps)
     made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
     if made:
         _make(cluster, steps, images.current_edition(), made, cache=not anew)
+    if earlier:
+        for kept in libraries.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
+            console.print(f"  Gardée pour les bases et les sauvegardes qui la chargent : {kept}")
     listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
     if made or not listing.is_file():
         with steps.step("Liste des paquets de chaque image"):

@@ -18,7 +18,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import postgres
 from citadelle.clients.confined import Confined
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import collations
+from citadelle.databases import collations, extensions
 from citadelle.deploy import containers, image_build, images, validate
 from citadelle.model.cluster import Cluster
 from citadelle.model.disks import wal
@@ -188,6 +188,7 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
         seen = status.health(cluster).require()
         kept = next(m.name for m in seen.members if m.role == "sync_standby")
         leader = str(seen.leader)
+        extensions.require_libraries(cluster.topology, leader, new.topology)
         size = int(postgres.run_sql(cluster.topology, leader, SIZE))
         image = cluster.topology.there(images.name(cluster.topology, "pg"), kept)
         advice = "Les données de maintenant y sont gardées : faites de la place."

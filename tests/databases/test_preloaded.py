@@ -1,5 +1,7 @@
 """pg_cron, pg_partman and TimescaleDB: added to a running cluster, and used by the owner alone."""
 
+import json
+
 import pytest
 
 from citadelle.base.progress import wait_until
@@ -18,6 +20,7 @@ def owner(site):
     try:
         site.apply(FILE)
         yield lambda text: site.run("mesures", "mesures", text, "pooled")
+        site.sql("DROP EXTENSION pg_cron, timescaledb CASCADE;", "mesures")
     finally:
         change_env(site.home, PG_EXTENSIONS="")
 
@@ -28,6 +31,21 @@ def test_hypertable(owner):
     owner("SELECT create_hypertable('pouls', by_range('at', interval '1 day'))")
     owner("INSERT INTO pouls SELECT now() - n * interval '1 day' FROM generate_series(1, 5) n")
 
+    assert owner("SELECT count(*) FROM show_chunks('pouls')") == [(5,)]
+
+
+def test_package_in_use_is_not_removed(site, owner):
+    """Without its library, the hypertable could not be read."""
+    before = site.home.env_file.read_bytes()
+    change_env(site.home, PG_EXTENSIONS="")
+    site.write("databases: {mesures: {}}")
+    try:
+        assert "(extension timescaledb, base mesures)" in site.task("up", code=2)
+    finally:
+        site.home.env_file.write_bytes(before)
+        site.write(FILE)
+
+    assert json.loads(site.task("plan", "--json"))["actions"] == []
     assert owner("SELECT count(*) FROM show_chunks('pouls')") == [(5,)]
 
 

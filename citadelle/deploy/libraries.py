@@ -1,0 +1,56 @@
+"""The libraries that PostgreSQL can load from an image."""
+
+from __future__ import annotations
+
+import base64
+import re
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path, PurePosixPath
+
+from packaging.version import Version
+
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined
+
+# A database loads the one of its own version of the extension; Debian ships the latest alone.
+TIMESCALEDB = re.compile(r"(/usr/lib/postgresql/\d+/lib)/timescaledb-(\d+(?:\.\d+)+)\.so")
+
+
+def _paths(image: str) -> list[str]:
+    return Confined(image).run("find", "/usr/lib/postgresql", "-name", "*.so").splitlines()
+
+
+def names(image: str, major: str) -> set[str]:
+    """Return those of one major version, without folder or suffix."""
+    folder = PurePosixPath(f"/usr/lib/postgresql/{major}/lib")
+    return {path.stem for path in map(PurePosixPath, _paths(image)) if path.parent == folder}
+
+
+def _timescaledb(image: str) -> dict[str, tuple[str, Version]]:
+    """Return the folder and the version of each, by path."""
+    found = filter(None, map(TIMESCALEDB.fullmatch, _paths(image)))
+    return {one[0]: (one[1], Version(one[2])) for one in found}
+
+
+def keep_timescaledb(image: str, others: Iterable[str]) -> list[str]:
+    """Add to an image the earlier versions that others have; return the files' names."""
+    own = _timescaledb(image)
+    latest = dict(sorted(own.values()))
+    sources = {
+        path: other
+        for other in others
+        for path, (folder, version) in _timescaledb(other).items()
+        if path not in own and version < latest.get(folder, version)
+    }
+    if sources:
+        with tempfile.TemporaryDirectory() as scratch:
+            lines = [f"FROM {image}"]
+            for number, (path, other) in enumerate(sources.items()):
+                file = Path(scratch, str(number))
+                file.write_bytes(base64.b64decode(Confined(other).run("base64", path)))
+                file.chmod(0o644)
+                lines.append(f"COPY {number} {path}")
+            Path(scratch, "Dockerfile").write_text("\n".join(lines), encoding="utf-8")
+            engine.images.build(Path(scratch), image)
+    return [PurePosixPath(path).name for path in sources]

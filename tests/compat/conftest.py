@@ -53,8 +53,8 @@ def new():
 
 
 @pytest.fixture(scope="module")
-def old(request, new):
-    """The module's ``RELEASE``, its cluster running on that home."""
+def described(request, new):
+    """The module's ``RELEASE``, with the files that it writes in that home."""
     path = ROOT / "build" / "releases" / request.module.RELEASE
     path.mkdir(parents=True, exist_ok=True)
     archive = subprocess.check_output(["git", "-C", ROOT, "archive", path.name])
@@ -68,5 +68,11 @@ def old(request, new):
             values[name.removesuffix("S").replace("_", f"{number}_", 1)] = port
     known = dotenv_values(new.home.env_file)
     change_env(new.home, **{name: value for name, value in values.items() if name in known})
-    release.invoke("certs", "up")
     return release
+
+
+@pytest.fixture(scope="module")
+def old(described):
+    """The same, its cluster running."""
+    described.invoke("certs", "up")
+    return described

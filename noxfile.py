@@ -185,6 +185,12 @@ def machines(session: nox.Session) -> None:
 
 
 @nox.session(default=False, tags=["cluster"])
+def options(session: nox.Session) -> None:
+    """Toutes les options sur un cluster : update, rotate, node.rebuild, PITR, PRA et retour."""
+    _layer(session, "options", "--exitfirst")
+
+
+@nox.session(default=False, tags=["cluster"])
 def lifecycle(session: nox.Session) -> None:
     """Cycle de vie, sur un cluster à part : refus, interruptions, changement de tous les ports."""
     _layer(session, "lifecycle")

@@ -1,9 +1,10 @@
-"""A real MinIO over TLS, on the address that this machine has on Docker's default bridge."""
+"""A real MinIO over TLS, on an address of this machine: by default, that of Docker's bridge."""
 
 import base64
 import hashlib
 import os
 import secrets
+import shutil
 import socket
 import subprocess
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ from xml.etree import ElementTree
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from tests import conda
+from tests.operator import change_env
 
 NAME, USER = "s3.example.test", "citadelle"
 PACKAGE = "minio-server=2025.01.20.14.49.07"
@@ -54,6 +56,13 @@ class Minio:
         said = subprocess.run(argv, input=user, capture_output=True, text=True, check=False).stdout
         return int(said[-3:]), said[:-3]
 
+    def describe(self, home, bucket):
+        """Name a bucket in a cluster's ``.env``."""
+        shutil.copy(self.authority, home.path / "s3.crt")
+        values = {"ADDRESS": self.address, "PORT": str(self.port), "NAME": NAME}
+        values |= {"CA": "s3.crt", "BUCKET": bucket, "KEY": USER, "SECRET": self.secret}
+        change_env(home, **{f"BACKUP_S3_{name}": value for name, value in values.items()})
+
     def lock(self, bucket, mode):
         """Set a bucket's default retention."""
         assert self.ask("PUT", f"{bucket}?object-lock=", LOCK.format(mode)) == (200, "")
@@ -77,10 +86,10 @@ class Minio:
 
 
 @contextmanager
-def running(folder):
+def running(folder, address=""):
     """Start it, with its data and its certificate in a folder."""
     (bridge,) = engine.api.inspect("network", "bridge")
-    address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
+    address = address or str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     with socket.create_server((address, 0)) as free:
         port = free.getsockname()[1]
     (certs := folder / "certs").mkdir()

@@ -1,6 +1,5 @@
 """A bucket with object lock gives the cluster back, whatever its credentials were used for."""
 
-import shutil
 import time
 
 import pytest
@@ -34,10 +33,7 @@ def minio(tmp_path_factory):
 @pytest.fixture(scope="module")
 def cluster(arena, minio):
     """The cluster with that bucket; then without."""
-    shutil.copy(minio.authority, arena.home.path / "s3.crt")
-    values = {"ADDRESS": minio.address, "PORT": str(minio.port), "NAME": _minio.NAME}
-    values |= {"CA": "s3.crt", "BUCKET": BUCKET, "KEY": _minio.USER, "SECRET": minio.secret}
-    change_env(arena.home, **{f"BACKUP_S3_{name}": value for name, value in values.items()})
+    minio.describe(arena.home, BUCKET)
     succeed(arena, "up")
     yield Cluster.load(arena.home)
     change_env(arena.home, BACKUP_S3_ADDRESS="", BACKUP_S3_SECRET="")

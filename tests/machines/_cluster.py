@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+import os
+import shutil
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from citadelle.base import files
 from citadelle.base.progress import Steps, wait_until
+from citadelle.base.workspace import Home
 from citadelle.clients import sudo, tunnel
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import prepare
+from citadelle.model import env, env_file
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from tests import operator
 from tests.machines._laboratory import Laboratory
-from tests.machines._server import ACCOUNT, PASSWORD
+from tests.machines._server import ACCOUNT, PASSWORD, system
 
 # Named deadlines, in seconds, for two cores that play four machines: images to build and to send.
 UP_SECONDS = 600
@@ -19,6 +30,44 @@ BACK_SECONDS = 120
 STEADY_SECONDS = 4
 # The fourth machine: it has the images from the start.
 RESERVE = "  srv4: {{ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {}}}\n"
+# Their disks: out of the checkout, which the audit searches for secrets.
+FOLDER = Path("/var/lib/citadelle-machines")
+# No download uses FTP; the client would give it to every container, as any other proxy.
+PROXIES = '{"proxies": {"default": {"ftpProxy": "http://proxy.invalid"}}}'
+NO_ENCRYPTION = """
+- {controle: LI-04, justification: Serveurs sans dm-crypt., relu_par: essais, le: 2026-01-01,
+   revoir_avant: 2099-01-01, selon_la_machine: true}
+"""
+
+
+@contextmanager
+def servers(names, tmp_path_factory):
+    """Yield a laboratory whose servers are prepared, and which the operator's commands reach."""
+    if os.geteuid() != 0 or not shutil.which("mmdebstrap"):
+        pytest.exit(
+            "Ces machines demandent root (espaces de noms, moteurs) et mmdebstrap.",
+            returncode=2,
+        )
+    env.create(home := Home(tmp_path_factory.mktemp("defaults")))
+    laboratory = Laboratory(FOLDER, names, system(env_file.load(home.env_file)))
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in laboratory.environment.items():
+                patch.setenv(name, value)
+            patch.setattr(tempfile, "tempdir", None)  # it has read TMPDIR already
+            (client := tmp_path_factory.mktemp("docker")).joinpath("config.json").write_text(
+                PROXIES
+            )
+            patch.setenv("DOCKER_CONFIG", str(client))
+            install(laboratory, *names)
+            yield laboratory
+    finally:
+        laboratory.stop()
+
+
+def accept_unencrypted(home):
+    """Declare that deviation to the audit."""
+    files.replace(home.path / "config/audit/ecarts.yml", NO_ENCRYPTION.encode())
 
 
 def invoke(cluster: Cluster, *task: str, code: int = 0, stdin: str = "") -> str:

@@ -87,8 +87,9 @@ fi
 cd "$state"
 mkdir -p work root docker containers disks
 mount -t overlay overlay -o "lowerdir=$system,upperdir=$state/upper,workdir=$state/work" root
-# A dedicated disk, which outlives a reboot.
-mount -t tmpfs -o mode=0755 disk disks
+# A dedicated disk.
+[ -e disk.img ] || mkfs.ext4 -q -m0 -Elazy_journal_init=1 disk.img 8G > /dev/null
+mount -o loop,noinit_itable disk.img disks
 libraries=$(echo "$system"/usr/lib/*-linux-gnu)
 echo ready
 exec >> console.log 2>&1 < /dev/null

@@ -2,65 +2,40 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from citadelle import pki
-from citadelle.base import files
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import Home
-from citadelle.model import env, env_file
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
 from citadelle.prove import sandbox
 from tests import operator
-from tests.machines._cluster import BACK_SECONDS, RESERVE, UP_SECONDS, install, invoke
+from tests.machines._cluster import (
+    BACK_SECONDS,
+    RESERVE,
+    UP_SECONDS,
+    accept_unencrypted,
+    invoke,
+    servers,
+)
 from tests.machines._laboratory import Laboratory
-from tests.machines._server import ACCOUNT, DOCKER, Server, system
+from tests.machines._server import ACCOUNT, DOCKER, Server
 from tests.several import SEVERAL
 
-# Their disks: out of the checkout, which the audit searches for secrets.
-FOLDER = Path("/var/lib/citadelle-machines")
 # The first primary's has Podman alone.
 NAMES = {"srv1": DOCKER, "srv2": (), "srv3": (), "srv4": ()}
 PURPOSE = "several"
-# No download uses FTP; the client would give it to every container, as any other proxy.
-PROXIES = '{"proxies": {"default": {"ftpProxy": "http://proxy.invalid"}}}'
-NO_ENCRYPTION = """
-- {controle: LI-04, justification: Serveurs sans dm-crypt., relu_par: essais, le: 2026-01-01,
-   revoir_avant: 2099-01-01, selon_la_machine: true}
-"""
 
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory) -> Iterator[Laboratory]:
     """Start them, each with its engine."""
-    if os.geteuid() != 0 or not shutil.which("mmdebstrap"):
-        pytest.exit(
-            "Ces machines demandent root (espaces de noms, moteurs) et mmdebstrap.",
-            returncode=2,
-        )
-    env.create(home := Home(tmp_path_factory.mktemp("defaults")))
-    laboratory = Laboratory(FOLDER, NAMES, system(env_file.load(home.env_file)))
-    try:
-        with pytest.MonkeyPatch.context() as patch:
-            for name, value in laboratory.environment.items():
-                patch.setenv(name, value)
-            patch.setattr(tempfile, "tempdir", None)  # it has read TMPDIR already
-            (client := tmp_path_factory.mktemp("docker")).joinpath("config.json").write_text(
-                PROXIES
-            )
-            patch.setenv("DOCKER_CONFIG", str(client))
-            install(laboratory, *NAMES)
-            yield laboratory
-    finally:
-        laboratory.stop()
+    with servers(NAMES, tmp_path_factory) as found:
+        yield found
 
 
 @pytest.fixture(scope="session")
@@ -77,7 +52,7 @@ def prepared(lab: Laboratory) -> Cluster:
         file.unlink(missing_ok=True)
     env.create(home, sandbox.overrides(PURPOSE))
     home.machines.write_text(SEVERAL + RESERVE.format("{}"))
-    files.replace(home.path / "config/audit/ecarts.yml", NO_ENCRYPTION.encode())
+    accept_unencrypted(home)
     cluster = Cluster.load(home)
     pki.ensure(cluster)
     invoke(cluster, "machines.prepare", "--yes", "machines.check")

@@ -20,6 +20,14 @@ SEARCHER_PASSWORD = f'{secrets.token_hex(8)} "de" l\'annuaire, $1#é'
 PASSWORD = "mot de passe de l'été"
 PEOPLE = ("marie.dupont", "rené", "intrus")
 PORT, NOBODY, START_SECONDS = 16636, 65534, 30
+SEARCH = {
+    "LDAP_PORT": str(PORT),
+    "LDAP_NAME": NAME,
+    "LDAP_CA": "annuaire.crt",
+    "LDAP_BASE_DN": BASE,
+    "LDAP_BIND_DN": SEARCHER,
+    "LDAP_BIND_PASSWORD": SEARCHER_PASSWORD,
+}
 RECIPE = """
 ARG BASE
 FROM ${BASE}
@@ -107,9 +115,9 @@ def _image(settings):
 
 
 @contextmanager
-def running(cluster):
+def running(cluster, address=""):
     """Start one on this machine's own address, and remove it afterwards."""
-    name, address = f"annuaire-{cluster.name}", bridge()
+    name, address = f"annuaire-{cluster.name}", address or bridge()
     engine.cli.docker("rm", "--force", name)
     # None of the cluster's containers, which the audit counts.
     options = ["--detach", f"--name={name}", f"--tmpfs=/tmp:uid={NOBODY}"]

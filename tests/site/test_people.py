@@ -31,14 +31,6 @@ roles:
   secours: {{dba: oui}}
   "{FORMULA}": {{databases: {{DPI-Prod: read-write}}, networks: [192.0.2.0/24]}}
 """
-SEARCH = {
-    "LDAP_PORT": str(_ldap.PORT),
-    "LDAP_NAME": _ldap.NAME,
-    "LDAP_CA": "annuaire.crt",
-    "LDAP_BASE_DN": _ldap.BASE,
-    "LDAP_BIND_DN": _ldap.SEARCHER,
-    "LDAP_BIND_PASSWORD": _ldap.SEARCHER_PASSWORD,
-}
 TABLES = "CREATE SCHEMA soins; CREATE TABLE soins.patients (n int PRIMARY KEY)"
 
 
@@ -57,7 +49,7 @@ def site(arena, ldap):
     try:
         for path, name in authorities.items():
             path.write_text(ldap.authority(name))
-        change_env(arena.home, LDAP_ADDRESS=ldap.address, **SEARCH)
+        change_env(arena.home, LDAP_ADDRESS=ldap.address, **_ldap.SEARCH)
         assert "Annuaire joint" in found.apply(FILE)
         found.run("DPI-Prod", "dpi", TABLES)
         yield found

@@ -1,0 +1,94 @@
+"""One cluster with every option, on three hardened servers; srv1 has Podman."""
+
+import shutil
+
+import pytest
+
+from citadelle import pki
+from citadelle.apply import removal
+from citadelle.deploy import images
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.prove import sandbox
+from tests.authority import Site as Authority
+from tests.backup import _minio
+from tests.databases._site import Site
+from tests.machines._cluster import accept_unencrypted, invoke, open_firewalls, servers
+from tests.machines._laboratory import NETWORK, OPERATOR
+from tests.machines._server import DOCKER
+from tests.operator import change_env
+from tests.several import SEVERAL
+from tests.site import _ldap
+
+PURPOSE, BUCKET = "options", "sauvegardes"
+ADDRESS = str(NETWORK[100])
+DATABASES = """
+databases:
+  mesures:
+    extensions: [pg_cron, timescaledb]
+    slots: {entrepot: {role: cdc, plugin: test_decoding}}
+roles:
+  marie.dupont: {ldap: oui, databases: {mesures: read-only}}
+"""
+
+
+@pytest.fixture(scope="session")
+def lab(tmp_path_factory):
+    """The servers."""
+    names = {"srv1": DOCKER, "srv2": (), "srv3": ()}
+    with servers(names, tmp_path_factory) as found:
+        yield found
+
+
+@pytest.fixture(scope="session")
+def minio(lab, tmp_path_factory):
+    """On the servers' network, with a locked bucket."""
+    with _minio.running(tmp_path_factory.mktemp("minio"), str(OPERATOR)) as server:
+        assert server.ask("PUT", BUCKET, "", "x-amz-bucket-object-lock-enabled: true")[0] == 200
+        server.lock(BUCKET, "COMPLIANCE")
+        yield server
+
+
+@pytest.fixture(scope="session")
+def authority(tmp_path_factory):
+    """The site's."""
+    return Authority(tmp_path_factory.mktemp("autorite") / "site")
+
+
+@pytest.fixture(scope="session")
+def described(minio):
+    """Its files, and the directory that they name."""
+    home = sandbox.home(PURPOSE)
+    shutil.rmtree(home.path, ignore_errors=True)
+    env.create(home, sandbox.overrides(PURPOSE))
+    disk = "disks: {wal: /var/lib/disks}, priority:"
+    home.machines.write_text(SEVERAL.replace("priority:", disk))
+    accept_unencrypted(home)
+    with _ldap.running(Cluster.load(home), str(OPERATOR)) as ldap:
+        (home.path / _ldap.SEARCH["LDAP_CA"]).write_text(ldap.authority())
+        change_env(home, LDAP_ADDRESS=ldap.address, **_ldap.SEARCH)
+        change_env(home, VIRTUAL_ADDRESS=f"{ADDRESS}/{NETWORK.prefixlen}")
+        change_env(home, PG_EXTENSIONS="cron,timescaledb")
+        minio.describe(home, BUCKET)
+        home.databases.write_text(DATABASES)
+        yield Cluster.load(home)
+
+
+@pytest.fixture(scope="session")
+def prepared(lab, described, authority, tmp_path_factory):
+    """Certified by the site; the checkout's edition of the images is put back afterwards."""
+    edition, requests = images.current_edition(), tmp_path_factory.mktemp("demandes") / "csr"
+    invoke(described, "certs", "certs.request", f"--to={requests}")
+    invoke(described, "certs.import", f"--file={authority.pkcs7(authority.answer(requests))}")
+    open_firewalls(lab, described)
+    invoke(described, "machines.prepare", "--yes", "machines.check")
+    yield described
+    images.EDITION.write_text(edition)
+    removal.remove_images(described.name, pki.fingerprint(described.home))
+
+
+@pytest.fixture(scope="session")
+def site(prepared):
+    """Running, from one `up`."""
+    invoke(prepared, "up")
+    return Site(prepared.home)

@@ -1,0 +1,180 @@
+"""Each option still works after each operation. In order: each test goes on from the last."""
+
+import json
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+import psycopg
+import pytest
+
+from citadelle.apply.volumes import PGDATA
+from citadelle.backup import backups
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, postgres
+from citadelle.deploy import containers, images
+from citadelle.model.cluster import Cluster
+from citadelle.model.disks import WAL
+from citadelle.model.variables import Secret
+from citadelle.recovery import failback, promote
+from tests.backup._repository import copied
+from tests.machines._cluster import BACK_SECONDS, primary
+from tests.options.conftest import ADDRESS, BUCKET
+from tests.probes import audit
+from tests.probes.slots import consuming
+from tests.site import _ldap
+
+SCHEMA = """
+CREATE TABLE pouls (n int NOT NULL); SELECT create_hypertable('pouls', by_range('n', 2));
+CREATE TABLE battement AS SELECT now() AS at;
+SELECT cron.schedule('battement', '3 seconds', 'UPDATE battement SET at = now()');
+"""
+# As Debian's package of a later version: without the library that the database loads.
+LATER_TIMESCALEDB = """
+FROM {}
+USER 0
+RUN cd /usr/lib/postgresql/17/lib && mv timescaledb-*.so timescaledb-99.0.0.so
+USER postgres
+"""
+
+
+def until(condition, what):
+    """Wait until it is true."""
+    wait_until(lambda: None if condition() else "non", what, BACK_SECONDS, poll=1)
+
+
+class Application:
+    """It knows the virtual address and the site's root alone; ``rows`` is what it has written."""
+
+    def __init__(self, site, root, minio, consumer):
+        self.site, self.root, self.minio, self.consumer = site, root, minio, consumer
+        self.rows, self.numbers = set(), count(1)
+
+    def sql(self, text, service="pooled", **account):
+        """Return the first column."""
+        known = self.site.parameters("mesures", "mesures", service)
+        place = {"host": ADDRESS, "port": known["port"].partition(",")[0], "sslrootcert": self.root}
+        with psycopg.connect(**known | place | account, autocommit=True) as session:
+            cursor = session.execute(text)
+            return [row[0] for row in cursor] if cursor.description else None
+
+    def check(self, nodes=("pg1", "pg2", "pg3")):
+        """Write one more row, and follow it through every option."""
+        cluster = self.site.cluster = Cluster.load(self.site.home)
+        self.rows |= {*self.sql(f"INSERT INTO pouls VALUES ({next(self.numbers)}) RETURNING n")}  # noqa: S608  # a number
+        person = {"user": "marie.dupont", "password": _ldap.PASSWORD}
+        assert sorted(self.sql("TABLE pouls", "rw", **person)) == sorted(self.rows)
+        before = self.sql("TABLE battement")
+        until(lambda: self.sql("TABLE battement") > before, "Tâche de pg_cron")
+        self.consumer.wait_for(self.rows)
+        for node in nodes:
+            self.wait_replayed(node)
+            box = cluster.topology.container(node)
+            assert engine.execute(box, "realpath", f"{PGDATA}/pg_wal").startswith(WAL)
+        segment = self.site.sql("SELECT pg_walfile_name(pg_current_wal_lsn());")
+        backups.flush(cluster)
+        copied(cluster, "s3")
+        assert [path for path, _ in self.minio.versions(BUCKET) if segment in path]
+
+    def wait_replayed(self, node):
+        """Wait until a node has every row."""
+        asked = (self.site.cluster.topology, node, "TABLE public.pouls;")
+
+        def rows():
+            return {*map(int, postgres.run_sql(*asked, database="mesures").split())}
+
+        until(lambda: rows() == self.rows, f"Lignes sur {node}")
+
+
+@pytest.fixture(scope="session")
+def application(site, authority, minio):
+    """With a hypertable, a job, and a consumer of its changes."""
+    password = Secret(site.parameters("mesures", "cdc")["password"])
+    cdc = site.cluster.with_settings(app_database="mesures", app_user="cdc", app_password=password)
+    site.run("mesures", "mesures", SCHEMA)
+    with consuming(cdc, "entrepot") as consumer:
+        yield Application(site, str(authority.root), minio, consumer)
+
+
+def test_up(site, application):
+    """Nothing is left to do."""
+    application.check()
+
+    assert json.loads(site.task("plan", "--json"))["actions"] == []
+
+
+def test_update(site, application):
+    """To images that are ready, as after a bundle; theirs is another TimescaleDB."""
+    topology = site.cluster.topology
+    edition = f"{datetime.now(UTC) - timedelta(minutes=1):%Y%m%d-%H%M}"
+    before = {one.image for one in containers.inspected(site.cluster).values()}
+    for stage in images.STAGES:
+        engine.images.tag(images.name(topology, stage), images.name(topology, stage, edition))
+    image = images.name(topology, "pg", edition)
+    recipe = LATER_TIMESCALEDB.format(image).encode()
+    engine.cli.docker("build", f"--tag={image}", "-", stdin=recipe)
+
+    site.task("update")
+
+    assert before.isdisjoint(one.image for one in containers.inspected(site.cluster).values())
+    application.check()
+
+
+def test_rotate(site, application):
+    """All that the cluster alone knows."""
+    before = site.cluster.settings.replicator_password.reveal()
+    site.task("rotate", "--all")
+
+    application.check()
+    assert site.cluster.settings.replicator_password.reveal() != before
+
+
+def test_rebuild(site, application):
+    """The node then leads, with the slot."""
+    (node,) = {"pg1", "pg2"} - {site.leader}
+    site.task("node.rebuild", node, "--yes")
+    application.check()
+    primary(site.cluster, node)
+
+    application.check()
+
+
+def recreate_slot(site):
+    """Follow the runbook of a lost slot."""
+    site.task("db.slot", "entrepot", "--drop")
+    site.task("up")
+
+
+def test_pitr(site, application):
+    """The slot is lost, and said to be."""
+    (moment,) = application.sql("SELECT clock_timestamp()::text")
+    application.sql("TRUNCATE pouls")
+    site.task("restore", f"--to={moment}", f"--confirm={site.cluster.name}")
+
+    assert "entrepot" in site.task("status")
+    recreate_slot(site)
+    application.check()
+
+
+def test_promote(lab, site, application):
+    """The preferred datacentre loses its power."""
+    for name in ("srv1", "srv2"):
+        lab.hosts[name].cut_power()
+    site.task("dr.promote", "--confirm", promote.prepare(site.cluster, "pg3").sentence)
+
+    application.check(["pg3"])
+
+
+def test_failback(lab, site, application):
+    """Its servers boot with what they had."""
+    lab.boot("srv1", "srv2")
+    site.task("dr.failback", "--confirm", failback.sentence(failback.under_way(site.home)))
+
+    application.check()
+    assert site.leader != "pg3"
+    assert json.loads(site.task("plan", "--json"))["actions"] == []
+
+
+def test_audit(site):
+    """After all that."""
+    site.task("backup", "drill.restore", "backup.check")
+    audit.assert_clean(site.cluster)

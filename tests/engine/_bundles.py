@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import shutil
+from contextlib import contextmanager
+from pathlib import Path
+
 from citadelle.airgap import minisign
 from citadelle.model.cluster import Cluster
 from citadelle.prove import sandbox
 from tests import operator
 from tests.machine import PLUGGED, Machine
+from tests.machines._laboratory import Laboratory
+from tests.machines._server import system
 
 PURPOSE = "engine"
 STATE = sandbox.home(PURPOSE).path
 DIST, KEY = STATE / "dist", STATE / "essai.key"
+FOLDER = Path("/var/lib/citadelle-podman")
 TARGET = "/opt/citadelle"
 # Wheels come from a mirror, images may have to be built: named for a slow line.
 EXPORT_SECONDS = 3600
@@ -36,6 +43,19 @@ def install(machine: Machine, bundle: str) -> str:
     """Verify and install a bundle."""
     trust = ("--empreinte", minisign.load(KEY).fingerprint)
     return said(machine, f"{bundle}/airgap-install", "--vers", TARGET, *trust)
+
+
+@contextmanager
+def server(sender, bundle, without=()):
+    """Yield a hardened server, less some of its files, with the bundle installed."""
+    lab = Laboratory(FOLDER, {"seul": without}, system(sender.settings))
+    try:
+        found = lab.hosts["seul"]
+        shutil.copytree(DIST / Path(bundle).relative_to(PLUGGED), f"/proc/{found.pid}/root{bundle}")
+        install(found, bundle)
+        yield found
+    finally:
+        lab.stop()
 
 
 def invoke(machine: Machine, *task: str) -> str:

@@ -1,8 +1,6 @@
 """A bundle made by Docker, on a machine that has Podman, no Docker daemon and no router."""
 
 import json
-import shutil
-from pathlib import Path
 
 import pytest
 
@@ -12,25 +10,18 @@ from citadelle.deploy import debian, images
 from citadelle.prove.audit.run import FAILURES
 from tests.engine import _bundles
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
-from tests.machine import PLUGGED, Machine
-from tests.machines._laboratory import OPERATOR, Laboratory
-from tests.machines._server import DOCKER_DAEMON, system
+from tests.machine import Machine
+from tests.machines._laboratory import OPERATOR
+from tests.machines._server import DOCKER_DAEMON
 
-FOLDER = Path("/var/lib/citadelle-podman")
 BACK_SECONDS = 300
 
 
 @pytest.fixture(scope="session")
 def server(sender, bundle):
     """With the bundle installed."""
-    lab = Laboratory(FOLDER, {"seul": DOCKER_DAEMON}, system(sender.settings))
-    try:
-        found = lab.hosts["seul"]
-        shutil.copytree(DIST / Path(bundle).relative_to(PLUGGED), f"/proc/{found.pid}/root{bundle}")
-        _bundles.install(found, bundle)
+    with _bundles.server(sender, bundle, DOCKER_DAEMON) as found:
         yield found
-    finally:
-        lab.stop()
 
 
 def failed_controls(server):

@@ -17,10 +17,12 @@ from citadelle.apply import etcd_member, lifecycle, revive, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
+from citadelle.clients.disks import store
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers
+from citadelle.deploy import containers, disks
 from citadelle.model.cluster import Cluster
+from citadelle.model.disks import node_of
 from citadelle.model.topology import Topology
 from citadelle.observe import copying, journal
 from citadelle.observe.journal import Journal
@@ -135,6 +137,14 @@ def _require_back(cluster: Cluster) -> None:
             "rétablissez son lien. Si elle ne revient pas, le centre renaît sur des machines "
             "neuves : docs/machines.md."
         )
+    for machine in dict.fromkeys(map(topology.machine, nodes)):
+        for volume, place in disks.missing(cluster, store(cluster, machine)).items():
+            if node_of(volume) in nodes:
+                raise CitadelleError(
+                    f"Le disque {place} ({machine.name}) n'est pas monté, ou n'a plus {volume}. "
+                    "Rien n'a été changé : montez-le, puis relancez. S'il est perdu, le centre "
+                    "renaît sur des machines neuves : docs/machines.md."
+                )
 
 
 def _require_primary(cluster: Cluster, known: Journal) -> None:

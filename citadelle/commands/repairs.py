@@ -80,6 +80,7 @@ def failover(
     Quand le primaire est perdu sans réplica synchrone. Exemple : invoke failover --plan
     """
     from citadelle.clients import dcs
+    from citadelle.databases import slots
     from citadelle.observe import diagnosis
     from citadelle.recovery import failover as failover_
 
@@ -87,6 +88,7 @@ def failover(
         cluster = current_cluster()
         found = failover_.prepare(cluster)
         failover_.show(found)
+        slots.warn_of_loss(cluster.topology)
         if plan:
             console.print(f'Pour le faire : invoke failover --confirm "{found.sentence}"')
             return

@@ -268,6 +268,16 @@ def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
         f"Toutes les données de « {cluster.name} » reviennent au {to}. Ce qui a été écrit depuis "
         "quitte le cluster, et reste de côté jusqu'à « invoke restore.forget »."
     )
+    if slots := ", ".join(slot.name for slot in cluster.settings.catalog.slots):
+        _say(
+            f"Les slots logiques ({slots}) seront perdus : leurs consommateurs devront tout "
+            "recopier, après « invoke db.slot NOM --drop » et « invoke up »."
+        )
+    if cluster.settings.catalog.having("pg_cron"):
+        _say(
+            "Les tâches de pg_cron d'alors reprendront aussitôt. Pour l'éviter, appliquez d'abord "
+            "cron.launch_active_jobs=off (PG_SETTINGS)."
+        )
     sentence = f"revenir au {to}"
     if not agreed:
         confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.progress import console, wait_until
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.catalog import Slot
 from citadelle.model.quoting import literal
@@ -109,3 +109,13 @@ def described(topology: Topology, leader: str, name: str) -> str:
         with suppress(CitadelleError):  # one that is down has none to offer
             copies += [] if _lacks(topology, node, [name]) else [node]
     return f"{said} ; copié sur : {', '.join(copies) or 'aucun réplica'}."
+
+
+def warn_of_loss(topology: Topology, when: str = "ensuite") -> None:
+    """Tell what becomes of the consumers when the cluster gives up commits that they may have."""
+    if names := ", ".join(slot.name for slot in topology.settings.catalog.slots):
+        console.print(
+            f"[yellow]⚠[/] Slots logiques ({names}) : un consommateur qui a reçu des transactions "
+            "abandonnées en manquerait d'autres. Arrêtez-le. Avec le nouveau primaire, « invoke "
+            f"db.slot NOM --drop » ; {when}, « invoke up » et sa copie initiale."
+        )

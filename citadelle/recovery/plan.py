@@ -9,6 +9,7 @@ from rich.table import Table
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
+from citadelle.databases import slots
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
 from citadelle.observe import words
@@ -123,6 +124,7 @@ def show(found: PromotionPlan) -> None:
     for number, text in enumerate(STEPS, 1):
         said = text.format(lost=found.lost, member=member, node=found.node)
         console.print(f"  {number}. {said}")
+    slots.warn_of_loss(found.topology, "après « invoke dr.failback »")
 
 
 def _lost(seen: Sight) -> Table:

@@ -163,10 +163,11 @@ def _filter(cluster: Cluster, container: Container, _files: Collection[str]) -> 
 
 
 def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) -> None:
-    if reloadable.EXPIRY_RULES not in files:
+    rules = [f"{PLACE}/{path}" for path in reloadable.FILES[Role.WATCH] if path in files]
+    if not rules:
         return
     name, prometheus = cluster.topology.container(container.name), Prometheus(cluster)
-    written = int(engine.execute(name, "stat", "--format=%Z", f"{PLACE}/{reloadable.EXPIRY_RULES}"))
+    written = max(map(int, engine.execute(name, "stat", "--format=%Z", *rules).split()))
 
     def state() -> dict[str, str] | None:
         answer = prometheus.ask("/api/v1/status/runtimeinfo")

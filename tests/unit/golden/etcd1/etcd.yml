@@ -62,7 +62,7 @@ auth-token: simple
 bcrypt-cost: 4
 
 # --- Rythme ------------------------------------------------------------------------------
-# Battement du chef vers les suiveurs, en millisecondes : environ l'aller-retour réseau le plus
+# Heartbeat du leader vers les followers, en millisecondes : environ l'aller-retour réseau le plus
 # long. 200 ms couvre un lien entre deux centres de données.
 heartbeat-interval: 200
 # Délai sans battement avant une élection, en millisecondes : au moins dix battements. Plus

@@ -17,7 +17,7 @@ log:
 
 # --- API REST ----------------------------------------------------------------------------
 restapi:
-  # Boucle locale seulement : la passerelle du pod (pg3-gw) est la seule porte. Cinq
+  # Boucle locale seulement : la passerelle du pod (pg3-gw) est le seul accès. Cinq
   # connexions muettes suffisent à figer ce serveur (patroni#3705) : la passerelle les coupe.
   listen: 127.0.0.1:8008
   # Adresse annoncée aux autres membres : la passerelle, sous le nom de son certificat.
@@ -108,7 +108,7 @@ etcd3:
     # Un PostgreSQL mort n'est pas relancé sur place si un réplica synchrone peut prendre la suite.
     primary_start_timeout: 0
     # Secondes de silence d'un primaire après lesquelles son réplica synchrone lui succède, sans
-    # attendre la fin du bail (docs/succession.md) ; 0 : jamais. Lu par le guetteur de chaque pod.
+    # attendre la fin du bail (docs/succession.md) ; 0 : jamais. Lu par l'agent de failover de chaque pod.
     succession_seconds: 2
     # Réplication synchrone : un commit acquitté est sur deux nœuds, donc jamais perdu.
     synchronous_mode: true

@@ -38,7 +38,7 @@ from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations, declared, extensions
-from citadelle.deploy import compose, delivery, freshness, images, reloadable, validate
+from citadelle.deploy import compose, delivery, freshness, image_build, images, reloadable, validate
 from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
@@ -315,10 +315,11 @@ def _certificates(found: Plan) -> list[Action]:
 def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     """Carry a plan out, or its start alone; return what is still asked for."""
     cluster, steps = roll.cluster, roll.steps
+    _require_libraries(roll, found)
     if everything := found.of(Kind.REPLACE_ALL):
         if everything[0].changes:
             # Once compose.env is this, nothing else says that old and new cannot work together.
-            _have_images(roll, found)
+            lifecycle.have_images(cluster, steps)
             files.replace(
                 cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
             )
@@ -331,7 +332,7 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
         steps.durations += lifecycle.up(cluster, _serving(found)).durations
         return scope
     if not found.online or found.observed.edition != images.current_edition():
-        _have_images(roll, found)
+        lifecycle.have_images(cluster, steps)
     _validate(roll, found)
     applied.record(cluster)
     compose.write(cluster)
@@ -342,11 +343,12 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     return replace(scope, force=False)
 
 
-def _have_images(roll: Roll, found: Plan) -> None:
-    """Have the images; refuse those on which a database would lose an extension."""
-    lifecycle.have_images(roll.cluster, roll.steps)
+def _require_libraries(roll: Roll, found: Plan) -> None:
+    """Refuse new images on which a database would lose an extension."""
     topology, leader = roll.cluster.topology, found.observed.health.leader
     if leader and rollout.new_image(found.desired, found.observed, leader):
+        image_build.take_running(roll.cluster, roll.steps)
+        image_build.build(roll.cluster, roll.steps)
         extensions.require_libraries(topology, leader, topology)
 
 

@@ -41,7 +41,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     # The copy runs on the images of now, then on those of the new version made beside them.
     planning.refuse_pending(cluster)
     new = upgrade.of_version(cluster, version)
-    upgrade.ready(new, steps)
+    upgrade.ready(cluster, new, steps)
     node = f"{cluster.topology.backup[0]}-version"
     volume = cluster.topology.there(f"{cluster.name}_{node}", node)
     name = cluster.topology.container(node)

@@ -57,8 +57,8 @@ def of_version(cluster: Cluster, version: str) -> Cluster:
     return cluster.with_settings(pg_major=version)
 
 
-def ready(new: Cluster, steps: Steps) -> None:
-    """Have the images of the next version; CitadelleError when Debian's is known to be unsafe."""
+def ready(cluster: Cluster, new: Cluster, steps: Steps) -> None:
+    """Have the images of the next version; CitadelleError when they are unsafe, or lack a library."""
     own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
     # Of an earlier attempt: Debian may have a newer one by now.
     old = images.known().issuperset(own) and _flawed(new)
@@ -66,6 +66,7 @@ def ready(new: Cluster, steps: Steps) -> None:
     if reason := _flawed(new):
         raise CitadelleError(f"{reason}, que Debian n'a pas encore. Rien n'a été touché.")
     validate.settings(new)
+    extensions.require_libraries(cluster.topology, Patroni(cluster).require_leader(), new.topology)
     image_build.send(new, steps)
 
 
@@ -183,12 +184,11 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
         raise CitadelleError(f"Les données sont déjà de PostgreSQL {before}.")
     planning.refuse_pending(cluster)
     # First: who leads may be another one after a build of some minutes.
-    ready(new, steps)
+    ready(cluster, new, steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
         seen = status.health(cluster).require()
         kept = next(m.name for m in seen.members if m.role == "sync_standby")
         leader = str(seen.leader)
-        extensions.require_libraries(cluster.topology, leader, new.topology)
         size = int(postgres.run_sql(cluster.topology, leader, SIZE))
         image = cluster.topology.there(images.name(cluster.topology, "pg"), kept)
         advice = "Les données de maintenant y sont gardées : faites de la place."

@@ -22,7 +22,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, disks
 from citadelle.model.cluster import Cluster
-from citadelle.model.disks import node_of
+from citadelle.model.disks import node_of, paths
 from citadelle.model.topology import Topology
 from citadelle.observe import copying, journal
 from citadelle.observe.journal import Journal
@@ -137,7 +137,8 @@ def _require_back(cluster: Cluster) -> None:
             "rétablissez son lien. Si elle ne revient pas, le centre renaît sur des machines "
             "neuves : docs/machines.md."
         )
-    for machine in dict.fromkeys(map(topology.machine, nodes)):
+    dedicated = [node for node in map(node_of, paths(topology)) if node in nodes]
+    for machine in dict.fromkeys(map(topology.machine, dedicated)):
         for volume, place in disks.missing(cluster, store(cluster, machine)).items():
             if node_of(volume) in nodes:
                 raise CitadelleError(

@@ -52,6 +52,8 @@ def server(sender, bundle, without=()):
     try:
         found = lab.hosts["seul"]
         shutil.copytree(DIST / Path(bundle).relative_to(PLUGGED), f"/proc/{found.pid}/root{bundle}")
+        if not without:
+            found.sh("systemctl enable --now docker")
         install(found, bundle)
         yield found
     finally:

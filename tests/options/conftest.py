@@ -6,6 +6,7 @@ import pytest
 
 from citadelle import pki
 from citadelle.apply import removal
+from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
@@ -18,7 +19,7 @@ from tests.machines._laboratory import NETWORK, OPERATOR
 from tests.machines._server import DOCKER
 from tests.operator import change_env
 from tests.several import SEVERAL
-from tests.site import _ldap
+from tests.site import _dns, _ldap
 
 PURPOSE, BUCKET = "options", "sauvegardes"
 ADDRESS = str(NETWORK[100])
@@ -34,9 +35,11 @@ roles:
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory):
-    """The servers."""
+    """The servers, whose DNS is on this machine."""
     names = {"srv1": DOCKER, "srv2": (), "srv3": ()}
     with servers(names, tmp_path_factory) as found:
+        for host in found.hosts.values():
+            host.sh(f"echo nameserver {OPERATOR} > /etc/resolv.conf")
         yield found
 
 
@@ -66,10 +69,11 @@ def described(minio):
     accept_unencrypted(home)
     with _ldap.running(Cluster.load(home), str(OPERATOR)) as ldap:
         (home.path / _ldap.SEARCH["LDAP_CA"]).write_text(ldap.authority())
-        change_env(home, LDAP_ADDRESS=ldap.address, **_ldap.SEARCH)
+        change_env(home, LDAP_ADDRESS=_ldap.NAME, **_ldap.SEARCH)
         change_env(home, VIRTUAL_ADDRESS=f"{ADDRESS}/{NETWORK.prefixlen}")
         change_env(home, PG_EXTENSIONS="cron,timescaledb")
         minio.describe(home, BUCKET)
+        change_env(home, BACKUP_S3_ADDRESS=_minio.NAME)
         home.databases.write_text(DATABASES)
         yield Cluster.load(home)
 
@@ -81,14 +85,29 @@ def prepared(lab, described, authority, tmp_path_factory):
     invoke(described, "certs", "certs.request", f"--to={requests}")
     invoke(described, "certs.import", f"--file={authority.pkcs7(authority.answer(requests))}")
     open_firewalls(lab, described)
-    invoke(described, "machines.prepare", "--yes", "machines.check")
+    invoke(described, "machines.prepare", "--yes")
     yield described
     images.EDITION.write_text(edition)
     removal.remove_images(described.name, pki.fingerprint(described.home))
 
 
 @pytest.fixture(scope="session")
-def site(prepared):
+def dns(prepared, tmp_path_factory):
+    """It knows the directory and the bucket."""
+    invoke(prepared, "build")
+    image, here = "citadelle-essai-dns", [str(OPERATOR)]
+    # Under a name that `update` does not remove.
+    engine.images.derive(images.name(prepared.topology, "pod"), image, {"cluster": ""})
+    with _dns.serving(
+        f"dns-{prepared.name}", image, tmp_path_factory.mktemp("dns"), (), here
+    ) as server:
+        server.publish({_ldap.NAME: here, _minio.NAME: here})
+        yield
+    engine.images.remove(image)
+
+
+@pytest.fixture(scope="session")
+def site(prepared, dns):
     """Running, from one `up`."""
-    invoke(prepared, "up")
+    invoke(prepared, "machines.check", "up")
     return Site(prepared.home)

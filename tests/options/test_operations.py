@@ -11,6 +11,8 @@ from citadelle.apply.volumes import PGDATA
 from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
+from citadelle.clients.prometheus import Prometheus
+from citadelle.databases import slots
 from citadelle.deploy import containers, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.disks import WAL
@@ -102,6 +104,15 @@ def test_up(site, application):
     assert json.loads(site.task("plan", "--json"))["actions"] == []
 
 
+@pytest.mark.parametrize("node", ["pg1", "etcd1", "haproxy1", "pgbouncer1", "pg3", "haproxy2"])
+def test_no_outside_name_is_resolved(lab, site, node):
+    """Its machine resolves it; a question alone can carry data out."""
+    topology, lookup = site.cluster.topology, f"getent ahostsv4 {_ldap.NAME}. || [ $? = 2 ]"
+
+    assert lab.hosts[topology.machine(node).name].sh(lookup)
+    assert engine.execute(topology.container(node), "sh", "-c", lookup) == ""
+
+
 def test_update(site, application):
     """To images that are ready, as after a bundle; theirs is another TimescaleDB."""
     topology = site.cluster.topology
@@ -138,36 +149,45 @@ def test_rebuild(site, application):
     application.check()
 
 
-def recreate_slot(site):
-    """Follow the runbook of a lost slot."""
-    site.task("db.slot", "entrepot", "--drop")
-    site.task("up")
+def slot_alert(site):
+    """Return the alert on a lost slot, be it pending."""
+    return Prometheus(site.cluster).query(
+        'ALERTS{alertname="SlotLogiquePerdu",slot_name="entrepot"}'
+    )
 
 
 def test_pitr(site, application):
     """The slot is lost, and said to be."""
     (moment,) = application.sql("SELECT clock_timestamp()::text")
     application.sql("TRUNCATE pouls")
-    site.task("restore", f"--to={moment}", f"--confirm={site.cluster.name}")
+    said = site.task("restore", f"--to={moment}", f"--confirm={site.cluster.name}")
 
-    assert "entrepot" in site.task("status")
-    recreate_slot(site)
+    assert "(entrepot) seront perdus" in said
+    until(lambda: slot_alert(site), "Alerte")
+    site.task("db.slot", "entrepot", "--drop", "up")
     application.check()
+    until(lambda: not slot_alert(site), "Fin de l'alerte")
 
 
 def test_promote(lab, site, application):
     """The preferred datacentre loses its power."""
+    slots.await_copies(site.cluster.topology, site.leader, "pg3")
     for name in ("srv1", "srv2"):
         lab.hosts[name].cut_power()
-    site.task("dr.promote", "--confirm", promote.prepare(site.cluster, "pg3").sentence)
+    said = site.task("dr.promote", "--confirm", promote.prepare(site.cluster, "pg3").sentence)
 
+    assert "Slots logiques (entrepot)" in said
     application.check(["pg3"])
 
 
 def test_failback(lab, site, application):
-    """Its servers boot with what they had."""
+    """Its servers boot with what they had; it waits for their disks."""
     lab.boot("srv1", "srv2")
-    site.task("dr.failback", "--confirm", failback.sentence(failback.under_way(site.home)))
+    task = ("dr.failback", "--confirm", failback.sentence(failback.under_way(site.home)))
+    lab.hosts["srv2"].sh("mount -t tmpfs vide /var/lib/disks")
+    assert "Rien n'a été changé" in site.task(*task, code=2)
+    lab.hosts["srv2"].sh("umount /var/lib/disks")
+    site.task(*task)
 
     application.check()
     assert site.leader != "pg3"

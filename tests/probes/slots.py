@@ -11,6 +11,8 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 
 SECONDS = 180
+# Else it would wait for a machine without power for a quarter of an hour.
+TIMEOUTS = {"keepalives_idle": 2, "keepalives_interval": 1, "tcp_user_timeout": 5000}
 PEEK = "SELECT data FROM pg_logical_slot_peek_changes(%s, NULL, NULL)"
 INSERT = re.compile(r"INSERT: n\[integer\]:(\d+)")
 
@@ -23,8 +25,9 @@ class Consumer:
 
     def read(self):
         """Take what is new; confirm it only once it is received."""
+        place = connect.parameters(self.cluster, "rw") | TIMEOUTS
         try:
-            with connect.connection(self.cluster, "rw") as session:
+            with psycopg.connect(**place, autocommit=True) as session:
                 (end,) = session.execute("SELECT pg_current_wal_flush_lsn()").fetchone()
                 for (change,) in session.execute(PEEK, [self.slot]):
                     self.rows.update(map(int, INSERT.findall(change)))

@@ -63,6 +63,13 @@ def running(name, image, pki, ports):
             stack.callback(engine.cli.docker, "network", "rm", network)
             (found,) = engine.api.inspect("network", network)
             addresses.append(str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1]))
+        yield stack.enter_context(serving(name, image, pki, ports, addresses))
+
+
+@contextmanager
+def serving(name, image, pki, ports, addresses):
+    """The same, on addresses that this machine has already."""
+    with ExitStack() as stack:
         options = [f"--volume={pki}:/pki:ro", "--tmpfs=/tmp"]
         # Not the image's label: the audit would count it among the cluster's containers.
         options.append("--label=fr.citadelle.cluster=")
@@ -71,6 +78,6 @@ def running(name, image, pki, ports):
         confined = Confined(image, network="host", user=0, rights=rights, options=options)
         confined.detach(name, "/usr/bin/python3", "-uc", *arguments)
         stack.callback(engine.cli.docker, "rm", "--force", name)
-        servers = Servers(name, *addresses)
+        servers = Servers(name, addresses[0], addresses[-1])
         until(lambda: "PRET" in servers.said(), "Serveur DNS")
         yield servers

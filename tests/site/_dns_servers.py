@@ -58,7 +58,7 @@ def serve(server):
 
 
 for one in ADDRESSES:
-    for number in PORTS:
+    for number in filter(None, PORTS):
         threading.Thread(target=serve, args=[socket.create_server((one, int(number)))]).start()
 with socket.socket(type=socket.SOCK_DGRAM) as dns:
     dns.bind((ADDRESSES[0], 53))

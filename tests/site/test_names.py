@@ -99,7 +99,7 @@ def test_postgresql_gains_no_way_out(named):
     pod, relay = named.topology.container("pg1-net"), str(named.topology.address("import", "pg"))
     (found,) = engine.api.inspect("container", pod)
 
-    assert not found["HostConfig"]["Dns"]
+    assert found["HostConfig"]["Dns"] == ["127.0.0.1"]
     assert {_dns.call(pod, relay, port) for port in (53, PORTS["SYSLOG_PORT"])} == {"TimeoutError"}
 
 

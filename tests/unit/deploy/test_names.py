@@ -40,7 +40,9 @@ def rendered(name, path):
 
 def test_only_who_calls_out_resolves():
     """Never a PostgreSQL's pod."""
-    asking = {name for name, one in services(EVERYTHING).items() if "dns" in one}
+    asking = {
+        name for name, one in services(EVERYTHING).items() if {*one.get("dns", ())} - {"127.0.0.1"}
+    }
 
     assert asking == {
         *("pg1-log", "pg2-log", "pg3-log", "pg1-import"),

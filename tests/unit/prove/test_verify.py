@@ -88,6 +88,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
     monkeypatch.setattr(watchdog, "run", nox)
     verify.main(["--complet"])
     folders = {"/".join(p.relative_to(ROOT).parts[:2]) for p in ROOT.glob("tests/**/test_*.py")}
+    folders.remove("tests/options")  # a proof of its own before a release, as the soak is
 
     assert markers == {folder: {"not variant"} for folder in folders} | {
         "tests/security": {"disruptive and not variant", "not disruptive"}

@@ -126,7 +126,7 @@ def wait_ended(topology: Topology) -> None:
             return "en cours" if any(pool.map(alive, topology.pgbouncer)) else None
 
     advice = "Une autre bascule en cours ? Sinon, réessayez."
-    wait_until(missing, "Garde d'une autre commande", ENDED_SECONDS, advice)
+    wait_until(missing, "Minuteur de reprise d'une autre commande", ENDED_SECONDS, advice)
 
 
 def timer_arguments(
@@ -153,7 +153,7 @@ def _wait_armed(switch: Switch, pooler: str) -> None:
         return None
 
     advice = f"Une autre bascule en cours ? Sinon : réessayez dans {LIMIT_SECONDS} s."
-    wait_until(missing, f"Garde de {pooler}", ARM_SECONDS, advice, poll=0.1)
+    wait_until(missing, f"Minuteur de reprise de {pooler}", ARM_SECONDS, advice, poll=0.1)
 
 
 def _sh(topology: Topology, pooler: str, script: str, *arguments: str) -> None:

@@ -78,7 +78,7 @@ class Pause:
                 self.expired.append(database)
         if problems:
             raise CitadelleError(
-                f"RESUME refusé : {', '.join(problems)}. La garde du conteneur le fera dans "
+                f"RESUME refusé : {', '.join(problems)}. Le minuteur de reprise le fera dans "
                 f"{self.limit} s au plus ; vérifiez avec « invoke status »."
             )
 
@@ -91,7 +91,7 @@ class Pause:
         if not self.expired:
             return None
         return (
-            f"La garde a rendu la main avant la fin ({self.limit} s) : "
+            f"Le minuteur de reprise a expiré avant la fin ({self.limit} s) : "
             f"{pgbouncer.names(self.expired)}. Des clients ont pu voir des erreurs."
         )
 
@@ -113,7 +113,7 @@ def paused(
             already, and with everything resumed when a transaction outlasts the wait.
     """
     with ExitStack() as stack:
-        with steps.step("Consoles et garde des PgBouncer"):
+        with steps.step("Consoles et minuteur de reprise des PgBouncer"):
             deadman.wait_ended(cluster.topology)
             consoles = stack.enter_context(pgbouncer.consoles(cluster))
             known = found(cluster.topology, consoles, with_sessions=wait.direct or wait.sessions)

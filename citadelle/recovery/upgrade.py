@@ -58,7 +58,7 @@ def of_version(cluster: Cluster, version: str) -> Cluster:
 
 
 def ready(cluster: Cluster, new: Cluster, steps: Steps) -> None:
-    """Have the images of the next version; CitadelleError when they are unsafe, or lack a library."""
+    """Have the next version's images; CitadelleError when unsafe, or without a library in use."""
     own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
     # Of an earlier attempt: Debian may have a newer one by now.
     old = images.known().issuperset(own) and _flawed(new)

@@ -84,7 +84,7 @@ def _loopback(cluster: Cluster) -> Finding:
         if "CERTIFICATE_REQUIRED" not in said:
             yield f"sans certificat : {said or 'aucune alerte'}"
 
-    good = "alerte TLS certificate_required, même derrière la garde"
+    good = "alerte TLS certificate_required, même derrière la passerelle"
     url = f"https://127.0.0.1:{cluster.settings.patroni_rest_port}/"
     command = inside_command(cluster, cluster.pg[0], "curl", "--insecure", url)
     return judged(everywhere(cluster.pg, faults), good, command)

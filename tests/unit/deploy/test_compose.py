@@ -161,6 +161,13 @@ def test_front_does_not_masquerade() -> None:
     assert options == {"com.docker.network.bridge.enable_ip_masquerade": "false"}
 
 
+def test_wal_is_received_with_everybody_s_share() -> None:
+    """Seen with crun 1.21 in cgroup v2: shares of 0, 1024 and 128 weigh 100, 39 and 5."""
+    shares = {name: one.get("cpu_shares", 0) for name, one in composed()["services"].items()}
+
+    assert (shares["backup1"], {*shares.values()}) == (0, {0, 128})
+
+
 def test_variables_are_the_values() -> None:
     """An unknown variable would be empty; a value that nothing reads would be a lie."""
     assert set(VALUES) == VARIABLES | UNUSED

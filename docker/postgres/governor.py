@@ -167,6 +167,7 @@ class Shares:
         free = limit * PROMISED - promised
         # One that failed for want of memory is no longer large, and may grow again.
         self._bound(large if free < 0 else sessions, short=free < 0)
+        held = self._memory.held()  # again: on a busy machine, much came or went meanwhile
         if held > limit * ALL and promised - self._returning(sessions) > limit * ALL:
             self._take_back(sessions)
         return free

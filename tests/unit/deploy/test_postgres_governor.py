@@ -162,6 +162,24 @@ def test_as_many_are_ended_as_needed(machine: Machine, held: int, ended: list[st
     assert machine.ended == ended
 
 
+@pytest.mark.parametrize(("before", "after", "ended"), [(876, 79, []), (772, 950, ["1"])])
+def test_memory_that_moves_during_a_look(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, before: int, after: int, ended: list[str]
+) -> None:
+    """Nobody pays for sessions that have just failed; those that grew get no further turn."""
+    read = governor.session
+
+    def slowly(folder: Path) -> governor.Session | None:
+        machine.held = after
+        return read(folder)
+
+    monkeypatch.setattr(governor, "session", slowly)
+    machine.held = before
+    machine.shares.look()
+
+    assert machine.ended == ended
+
+
 @pytest.fixture
 def spills(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Two sessions with temporary files, one of them shared with its workers: 2 and 3 MiB."""

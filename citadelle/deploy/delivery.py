@@ -40,6 +40,8 @@ LABEL = "config"
 # an argument, files that the archive lacks stay. Prints the names of the volumes that it changed.
 SCRIPT = """
 set -eu
+# Not the SELinux label: that of /new has this container's own level, which no other may read.
+copy() { cp -dR --preserve=mode,ownership,timestamps "$@"; }
 tar -x -C /new
 for new in /new/*; do
   name=${new##*/}; volume=/volumes/$name
@@ -49,13 +51,13 @@ for new in /new/*; do
   if [ -d "$volume/tls" ] && [ "$(stat -c %u .)" = "$(stat -c %u "$volume")" ]; then
     # Only what differs, each by a rename: a reader never misses a file, and its ctime tells.
     changed=$(find . -type f | while read -r file; do
-      cmp -s "$file" "$volume/$file" || { cp -a "$file" "$volume/$file.new"; echo "$file"; }
+      cmp -s "$file" "$volume/$file" || { copy "$file" "$volume/$file.new"; echo "$file"; }
     done)
     echo "$changed" | while read -r file; do
       [ -z "$file" ] || mv -f "$volume/$file.new" "$volume/$file"
     done
   else
-    cp -a --remove-destination . "$volume/"
+    copy --remove-destination . "$volume/"
   fi
   [ $# -gt 0 ] || (cd "$volume" && find . -type f) | while read -r file; do
     [ -e "$file" ] || rm -f "$volume/$file"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import tarfile
 
 import pytest
@@ -115,3 +116,10 @@ def test_pem_is_certificate_then_key(ready: Cluster) -> None:
     expected = b"".join((tunnel / f"haproxy1.{end}").read_bytes() for end in ("crt", "key"))
 
     assert delivery.files(ready, reader)["tls/tunnel-client.pem"] == expected
+
+
+def test_selinux_label_is_not_delivered() -> None:
+    """Seen after ``cp -a``: a volume at the writer's s0:c686,c814, for a pod at s0:c218,c1000."""
+    copies = re.findall(r"\bcp((?: -\S+)*)", delivery.SCRIPT)
+
+    assert copies == [" -dR --preserve=mode,ownership,timestamps"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import shutil
 import subprocess
 import tempfile
@@ -10,6 +11,7 @@ from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
+from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.model.settings import Settings
 
@@ -113,6 +115,19 @@ def _mirrors() -> dict[str, str]:
     return {label: uri for label, _, uri in reversed(rows)}
 
 
+def _executable_folder() -> Path:
+    """Return where mmdebstrap can run what it unpacks: a hardened machine's /tmp is noexec."""
+    folders = (Path(tempfile.gettempdir()), SITE / "build")
+    for folder in folders:
+        folder.mkdir(exist_ok=True)
+        if not os.statvfs(folder).f_flag & os.ST_NOEXEC:
+            return folder
+    raise CitadelleError(
+        f"L'image de base ne peut se construire ni dans {folders[0]} ni dans {folders[1]}, montés "
+        "en noexec : donnez un autre dossier dans TMPDIR."
+    )
+
+
 def _make(image: str, lines: list[str]) -> None:
     maker = shutil.which("mmdebstrap")
     if maker is None:
@@ -125,8 +140,9 @@ def _make(image: str, lines: list[str]) -> None:
         argv = [maker, "--quiet", "--variant=minbase", "--include=ca-certificates"]
         argv += [f"--keyring={KEYRING}", *(f"--dpkgopt={option}" for option in DOCUMENTS)]
         argv += [SUITE, str(archive), "-"]
+        env = {**os.environ, "TMPDIR": str(_executable_folder())}
         result = subprocess.run(
-            argv, input="\n".join(lines), capture_output=True, text=True, check=False
+            argv, input="\n".join(lines), env=env, capture_output=True, text=True, check=False
         )
         if result.returncode:
             said = "\n".join(result.stderr.strip().splitlines()[-engine.ERROR_LINES :])

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -90,6 +92,30 @@ def test_base_that_is_not_pinned_is_told(
     assert debian.base_image(factory.topology(BASE_IMAGE=name).settings) == name
 
     assert (f"BASE_IMAGE={DIGEST}" in capsys.readouterr().out) is told
+
+
+@pytest.mark.parametrize(
+    ("noexec", "said"),
+    [((), "in .*/tmp$"), (("tmp",), "in .*/build$"), (("tmp", "build"), "noexec.*TMPDIR")],
+)
+def test_base_is_made_where_programs_run(
+    noexec: tuple[str, ...], said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This mmdebstrap fails with the name of the folder where it would run dpkg."""
+    (tmp_path / "mmdebstrap").write_text('#!/bin/sh\necho "in $TMPDIR" >&2; exit 1\n')
+    (tmp_path / "mmdebstrap").chmod(0o755)
+    (tmp_path / "tmp").mkdir()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
+    monkeypatch.setattr(debian, "SITE", tmp_path)
+    monkeypatch.setattr(debian, "_present", lambda _: False)
+    monkeypatch.setattr(debian, "_pulled", lambda _: False)
+    monkeypatch.setattr(
+        os, "statvfs", lambda path: SimpleNamespace(f_flag=os.ST_NOEXEC * (path.name in noexec))
+    )
+
+    with pytest.raises(CitadelleError, match=said):
+        debian.base_image(factory.topology(DEBIAN_MIRROR="https://miroir.example/debian").settings)
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ from citadelle.model.cluster import Cluster
 
 # A data directory of some Gio goes within seconds.
 SECONDS = 120
-WIPE = 'find "/volume/$1" -mindepth 1 -delete'
+# Podman gives a new volume its directory at a container's first start, Docker at its creation.
+WIPE = 'if [ -d "/volume/$1" ]; then find "/volume/$1" -mindepth 1 -delete; fi'
 # Prints what a directory holds; an absent one holds nothing.
 CONTENT = 'if [ -d "/volume/$1" ]; then ls -A "/volume/$1"; fi'
 

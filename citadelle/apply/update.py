@@ -67,9 +67,12 @@ def look(cluster: Cluster, steps: Steps) -> News:
 
 
 def _running(cluster: Cluster) -> set[str]:
-    """Return the images that the cluster's containers were made from."""
+    """Return the images that the cluster's containers were made from, as this machine's.
+
+    It has taken them, and may be the only one that reaches Debian.
+    """
     found = containers.inspected(cluster)
-    return {found[name].image for name in cluster.topology.container_names if name in found}
+    return {str(found[name].image) for name in cluster.topology.container_names if name in found}
 
 
 def _tags(names: Iterable[str]) -> set[str]:

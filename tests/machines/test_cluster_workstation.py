@@ -27,7 +27,7 @@ def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) 
     other.path.mkdir()
     vault.restore(other, PASSPHRASE, tmp_path / "coffre.age")
     before = _running(cluster)
-    engine.cli.docker("image", "rm", *{row.image for row in before.values()})
+    engine.cli.docker("image", "rm", *{str(row.image) for row in before.values()})
 
     invoke(Cluster.load(other), "up")
 

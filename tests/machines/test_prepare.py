@@ -9,6 +9,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine, sudo, tunnel
 from citadelle.machines import prepare, survey
 from citadelle.model.located import Located
+from tests.machines._cluster import reinstall
 from tests.machines._server import ACCOUNT, PASSWORD
 
 
@@ -65,9 +66,11 @@ def test_sudo(lab, machines, rule, typed, refusal):
         host.sh("rm /etc/sudoers.d/zz")
 
 
-def test_other_engine_only_without_data(machines):
+def test_other_engine_only_without_data(lab, machines):
     """Where both are: `engine:` changes it, there and back, never over a volume of ours."""
     machine = machines[-1]
+    lab.hosts[machine.name].cut_power()  # it may have replaced another by now
+    reinstall(lab, machine.name)
     volume = Located("essai_data-pg9", machine)
     for name in ("Podman", "Docker"):
         asked = replace(machine, engine=name.lower())

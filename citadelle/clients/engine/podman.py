@@ -83,10 +83,25 @@ def service(docker: Mapping[str, Any], holder: Mapping[str, Any]) -> dict[str, A
         front = docker["networks"]["front"]["ipv4_address"]
         ports = " ".join(f"{port}:{front}" for port in docker["ports"])
         found["labels"] = {**docker["labels"], "fr.citadelle.published": ports}
+    if "dns" in docker and (sources := _dns_sources(docker["networks"])):
+        found["labels"] = {**found["labels"], "fr.citadelle.dns": sources}
     form, *test = docker.get("healthcheck", {}).get("test", ["NONE"])
     if form == "CMD" and any(" " in word for word in test):  # it would split that word
         found["healthcheck"] = {**docker["healthcheck"], "test": ["CMD-SHELL", shlex.join(test)]}
     return found
+
+
+def _dns_sources(networks: Mapping[str, Any]) -> str:
+    """Return ``INTERNAL:FRONT`` addresses, for citadelle-reseau; FRONT is empty without one.
+
+    To a question from an internal network, aardvark-dns 1.14 applies the machine's servers and
+    not the container's, if that one has another network too.
+    """
+    internal = [name for name in networks if name not in ("front", "out")]
+    if len(internal) == len(networks):
+        return ""
+    front = networks["front"]["ipv4_address"] if "front" in networks else ""
+    return " ".join(f"{networks[name]['ipv4_address']}:{front}" for name in internal)
 
 
 def network(docker: Mapping[str, Any]) -> dict[str, Any]:

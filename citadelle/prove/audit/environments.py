@@ -42,6 +42,9 @@ def _texts(cluster: Cluster, row: Expected) -> dict[str, str]:
     found = {f"docker top {name}": engine.containers.processes(name)}
     for uid in sorted({uid for uid, _ in row.rights.processes}):
         text = engine.execute(name, "sh", "-c", READ, user=str(uid))
+        if "=== caché /proc/1/environ" in text:
+            # The group must match too, and docker/log/keep takes another than the account's.
+            text += engine.execute(name, "sh", "-c", READ, user=f"{uid}:{uid}")
         found[f"/proc de {name} (uid {uid})"] = text
     return found
 

@@ -139,7 +139,8 @@ def await_preferred(cluster: Cluster, leader: str) -> None:
 
 def _alone(patroni: Patroni, leader: str) -> str | None:
     """Return what the nodes do while none is a synchronous standby."""
-    rows = _cluster(patroni, leader)["members"]
+    if not (rows := patroni.state(leader, "/cluster").get("members")):
+        return f"{leader} ne répond pas"
     if any(row["role"] == "sync_standby" for row in rows):
         return None
     return ", ".join(f"{row['name']} {words.state(row['state'])}" for row in rows)

@@ -1,0 +1,17 @@
+"""After a switchover, the wait for a synchronous standby."""
+
+import httpx
+
+from citadelle.apply import switchover
+from citadelle.clients.patroni import Patroni
+
+
+def test_one_late_answer_does_not_end_it(ready, monkeypatch):
+    """A new primary is busy: a rolling change goes on."""
+
+    def late(*_):
+        raise httpx.ReadTimeout("The read operation timed out")
+
+    monkeypatch.setattr(Patroni, "request", late)
+
+    assert switchover._alone(Patroni(ready), "pg1") == "pg1 ne répond pas"

@@ -275,7 +275,7 @@ def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
         )
     if cluster.settings.catalog.having("pg_cron"):
         _say(
-            "Les tâches de pg_cron d'alors reprendront aussitôt. Pour l'éviter, appliquez d'abord "
+            "Les tâches pg_cron restaurées reprendront aussitôt. Pour l'éviter, appliquez d'abord "
             "cron.launch_active_jobs=off (PG_SETTINGS)."
         )
     sentence = f"revenir au {to}"

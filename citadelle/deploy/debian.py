@@ -141,7 +141,7 @@ def _make(image: str, lines: list[str]) -> None:
         argv += [f"--keyring={KEYRING}", *(f"--dpkgopt={option}" for option in DOCUMENTS)]
         argv += [SUITE, str(archive), "-"]
         env = {**os.environ, "TMPDIR": str(_executable_folder())}
-        result = subprocess.run(
+        result = subprocess.run(  # a failure is reported below, with mmdebstrap's words
             argv, input="\n".join(lines), env=env, capture_output=True, text=True, check=False
         )
         if result.returncode:

@@ -74,7 +74,7 @@ def service(docker: Mapping[str, Any], holder: Mapping[str, Any]) -> dict[str, A
     # As Docker does. At shutdown, systemd ends all of machine.slice before citadelle-noeuds can.
     found["cgroup_parent"] = "system.slice"
     if docker.get("dns") == ["127.0.0.1"]:
-        # aardvark-dns would ask the machine's own loopback; it may not broadcast.
+        # aardvark-dns would ask the machine's own loopback; to this address, it cannot send.
         found["dns"] = ["255.255.255.255"]
     if holder:
         found["hostname"] = holder["hostname"]

@@ -151,7 +151,7 @@ def test_what_postgresql_would_refuse_is_refused_first(site, old, new, said):
         assert said in site.task("up", code=2)
     finally:
         site.write(FILE)
-    assert site.sql("SELECT FROM pg_database WHERE datname = 'neuve';") == ""
+    assert site.sql("SELECT 1 FROM pg_database WHERE datname = 'neuve';") == ""
 
 
 def test_removed_lines_close_doors_and_drop_nothing(site):

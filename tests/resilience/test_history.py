@@ -83,6 +83,7 @@ def test_repair_beside_a_stray_timeline(scene):
     fault.inject(scene)
     fault.restore(scene)
 
+    assert "inconnu" in scene.task("audit", code=1)  # it goes on without that replica
     until(lambda: "created using delta" in scene.log(scene.standby, since), "Restauration delta")
     scene.wait_healthy()
     assert scene.sql(scene.standby, "SELECT count(*) FROM public.kept") == "100"

@@ -127,17 +127,6 @@ def test_damaged_page_on_the_standby(scene):
     assert scene.sql(node, read) == "1"
 
 
-def test_replica_that_cannot_start(scene):
-    """The audit goes on without it; a delta restore mends it, and keeps files that are whole."""
-    since, (fault,) = datetime.now(UTC), named("replica-abime")
-    fault.inject(scene)
-    fault.restore(scene)
-
-    assert "inconnu" in scene.task("audit", code=1)
-    scene.wait_healthy()
-    assert "replica has been created using delta" in scene.log(scene.standby, since)
-
-
 def test_missing_wal_without_the_repository(scene):
     """The copy then comes from the primary."""
     since, (fault,) = datetime.now(UTC), named("wal-recycle")
@@ -149,6 +138,7 @@ def test_missing_wal_without_the_repository(scene):
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
 
 
+@pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
     """Its successor archives it, and was promoted without waiting for a frozen repository."""
     known = verdict.gaps(scene.cluster)

@@ -180,18 +180,10 @@ def test_outage_is_measured(cluster: Cluster, door: Relay, kept: bool) -> None:
     assert gap is not None
     assert away < gap < away + NOTICE_SECONDS
     assert load.result.verdict.clean
-
-
-def test_pool_hides_refusals(cluster: Cluster, door: Relay) -> None:
-    """With a pool the application sees what was in flight fail, and nothing else."""
-    with running(cluster, LoadPlan(threads=CLIENTS)) as load:
-        await_writes(load)
-        outage(load, door)
-        await_writes(load)
-
-    assert {e.stage for e in load.result.errors} == {"requête"}
-    assert load.result.error_count <= CLIENTS
-    assert sum(e.count for e in load.result.refusals) > 0
+    if kept:  # the application sees what was in flight fail, and nothing else
+        assert {e.stage for e in load.result.errors} == {"requête"}
+        assert load.result.error_count <= CLIENTS
+        assert sum(e.count for e in load.result.refusals) > 0
 
 
 def test_open_loop_does_not_hide_an_outage(cluster: Cluster, door: Relay) -> None:

@@ -30,7 +30,7 @@ from tests.resilience._clients import served
 # Steps of the command by their first words, and whether its clients are held when each begins.
 STEPS = (
     ("Vérifications", False),
-    ("Consoles et garde", False),
+    ("Consoles et minuteur", False),
     ("Fin des transactions longues", False),
     ("Bascule par Patroni", True),
     ("HAProxy : écritures", True),
@@ -38,7 +38,7 @@ STEPS = (
     ("Leader etcd", False),
 )
 # Killed before the pause, and during it.
-PLAYED = ("Consoles et garde", "Bascule par Patroni")
+PLAYED = ("Consoles et minuteur", "Bascule par Patroni")
 # A look at every console takes milliseconds; one second is what a busy machine may add.
 MARGIN_SECONDS = 1.0
 # Load before and after, so that the longest gap is that of the switchover.

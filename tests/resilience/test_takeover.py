@@ -150,19 +150,6 @@ class TestHealthy:
 
 
 @pytest.mark.slow
-def test_wrong_sentence(arena: Cluster, watched: Judge) -> None:
-    """`--confirm` with anything else than the whole sentence is not enough."""
-    lose(arena)
-    with pytest.raises(CitadelleError, match="Phrase de confirmation"):
-        promote.run(arena, Steps(), REMOTE, lambda _sentence: "oui")
-    assert journal.load(arena.home) is None
-
-    come_back(arena, *sight.lost(arena.topology))
-    lifecycle.wait_settled(arena)
-    assert watched.violations == []
-
-
-@pytest.mark.slow
 def test_interrupted_after_each_step(arena: Cluster, watched: Judge) -> None:
     """The same command goes on; once all is done it changes nothing."""
     lose(arena)
@@ -203,6 +190,9 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: Judge) -> Non
 def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> None:
     """It is the primary's site again: the takeover stops there, and is given up."""
     lose(arena)
+    with pytest.raises(CitadelleError, match="Phrase de confirmation"):
+        promote.run(arena, Steps(), REMOTE, lambda _sentence: "oui")
+    assert journal.load(arena.home) is None
     with pytest.raises(KilledError):
         take_over(arena, Interrupted("arrêté"))
     come_back(arena, *sight.lost(arena.topology))

@@ -11,6 +11,9 @@ from citadelle.clients import engine
 
 # Written by airgap-install: images that it has compared with what was signed, and their identifier.
 CARRIED = SITE / ".citadelle-images.json"
+# The label of an image that files were added to. It names the bundle's image that lacks them,
+# since labels are inherited: a later bundle may carry this image, files included.
+EXTENDED = "extended"
 
 
 def verified() -> dict[str, str]:
@@ -38,3 +41,9 @@ def require_same(image: str, verified: Mapping[str, str]) -> str:
 def origin(image: str) -> str | None:
     """Return the identifier of the bundle's image that this one was made from, if it was."""
     return engine.images.get(image).labels.get("bundle")
+
+
+def extended(image: str) -> bool:
+    """Tell whether an image has files that the bundle which it was made from lacks."""
+    added_to = engine.images.get(image).labels.get(EXTENDED)
+    return bool(added_to) and added_to == origin(image)

@@ -12,6 +12,7 @@ from packaging.version import Version
 
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
+from citadelle.deploy import bundled
 
 # A database loads the one of its own version of the extension; Debian ships the latest alone.
 TIMESCALEDB = re.compile(r"(/usr/lib/postgresql/\d+/lib)/timescaledb-(\d+(?:\.\d+)+)\.so")
@@ -52,5 +53,6 @@ def keep_timescaledb(image: str, others: Iterable[str]) -> list[str]:
                 file.chmod(0o644)
                 lines.append(f"COPY {number} {path}")
             Path(scratch, "Dockerfile").write_text("\n".join(lines), encoding="utf-8")
-            engine.images.build(Path(scratch), image)
+            labels = {bundled.EXTENDED: bundled.origin(image) or ""}
+            engine.images.build(Path(scratch), image, labels=labels)
     return [PurePosixPath(path).name for path in sources]

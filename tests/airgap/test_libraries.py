@@ -1,0 +1,41 @@
+"""TimescaleDB's earlier libraries, added to the image of a bundle by the real engine."""
+
+import secrets
+
+import pytest
+
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.deploy import images, kept_images, libraries
+from tests.unit import factory
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    """Never started; the images under its name are removed."""
+    name = f"essai-{secrets.token_hex(4)}"
+    yield factory.cluster(Home(tmp_path)).with_settings(cluster_name=name)
+    engine.cli.docker("image", "rm", *engine.images.identifiers(f"{name}/pg"))
+
+
+def test_kept_library_needs_a_new_export(cluster, image, tmp_path):
+    """Neither the new bundle nor an earlier export has both libraries."""
+    mine, earlier = images.name(cluster.topology, "pg"), f"{cluster.name}/pg:earlier"
+
+    def install(version):
+        library = f"/usr/lib/postgresql/17/lib/timescaledb-{version}.so"
+        (tmp_path / "Dockerfile").write_text(f"FROM {image}\nCOPY Dockerfile {library}\n")
+        engine.images.build(tmp_path, mine, labels={"bundle": version})
+
+    install("2.9.0")
+    kept_images.remember(cluster, tmp_path)
+    engine.images.tag(mine, earlier)
+    install("2.19.3")
+    assert not [*kept_images.warnings(cluster)]
+
+    libraries.keep_timescaledb(mine, [earlier])
+
+    assert libraries.names(mine, "17") == {"timescaledb-2.9.0", "timescaledb-2.19.3"}
+    assert "invoke backup.export" in "".join(kept_images.warnings(cluster))
+    kept_images.remember(cluster, tmp_path)
+    assert not [*kept_images.warnings(cluster)]

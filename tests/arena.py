@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import lifecycle
+from citadelle.apply import lifecycle, readiness
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.model.cluster import Cluster
@@ -26,7 +26,7 @@ def _wait_steady(cluster):
         lasted = time.monotonic() - since > 3 * cluster.settings.patroni_loop_wait
         return None if lasted else str(problems)
 
-    wait_until(unsteady, "Cluster stable", lifecycle.REPLICAS_SECONDS)
+    wait_until(unsteady, "Cluster stable", readiness.REPLICAS_SECONDS)
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
@@ -13,21 +13,19 @@ from citadelle.apply import (
     applied,
     directory,
     disks,
+    dispatch,
     etcd_leader,
     join,
     lifecycle,
     maintenance_plan,
-    node_maintenance,
-    node_restart,
     plan,
     planning,
-    reload,
-    removal,
+    readiness,
     rollout,
-    switchover,
     vip,
 )
 from citadelle.apply.actions import Action, Kind
+from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.node_restart import Roll
 from citadelle.apply.planning import Plan
 from citadelle.apply.rollout import PENDING, Scope
@@ -36,9 +34,8 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
-from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts, collations, declared, extensions
-from citadelle.deploy import compose, delivery, freshness, image_build, images, reloadable, validate
+from citadelle.databases import collations, declared, extensions
+from citadelle.deploy import compose, freshness, image_build, images, reloadable, validate
 from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
@@ -48,9 +45,8 @@ from citadelle.pki.site import service
 
 # A start, the changes, and what only their reload shows to need a restart; then it is stuck.
 ROUNDS = 5
-# For a promotion, after the lease; for a cluster to be healthy again before its first restart.
-ELECTION_SECONDS, HEALTH_SECONDS = 10, 30
-RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
+# For a promotion, after the lease.
+ELECTION_SECONDS = 10
 # Shown a plan before anything is touched; raises to refuse it.
 Approve = Callable[[Plan], None]
 
@@ -132,7 +128,7 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
     if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
         # As in the middle of a switchover: a moment later, nobody need be cut.
         with suppress(CitadelleError):
-            lifecycle.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
+            readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
         return planning.make(cluster, scope)
     return found
 
@@ -163,7 +159,7 @@ def run(
         return _converge(roll, found, scope, approve, strays=strays)
     approve(found)
     for action in found.actions:
-        act(roll, [action])
+        dispatch.act(roll, [action])
     machine = roll.cluster.topology.machine(found.observed.health.drained[0]).name
     wait_until(
         lambda: (
@@ -196,7 +192,7 @@ def _converge(
         found = _plan(cluster, scope)
         if found.of(Kind.START):  # what was just added may still be starting
             with suppress(CitadelleError):
-                lifecycle.wait_healthy(cluster, HEALTH_SECONDS)
+                readiness.wait_healthy(cluster, HEALTH_SECONDS)
             found = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower what its primary still has
             break
@@ -233,7 +229,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         state = pool.submit(status.observe, cluster, health)
         tidied = pool.submit(disks.tidy, cluster)
         etcd_users.ensure_auth(cluster)
-        lifecycle.wait_entrances(cluster)
+        readiness.wait_entrances(cluster)
     tidied.result()
     freshness.remember(cluster.home, health.running)
     done, saved = len(steps.durations), state.result().saved
@@ -281,10 +277,9 @@ def online(roll: Roll, *, certificates: bool = False) -> None:
     if health.silent:  # the alert must still come
         actions = [one for one in actions if not (certificates and one.target in watch)]
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
+    only = _renewed if certificates else None
     # Newer images may not be built yet.
-    _perform(
-        roll, actions, partial(_deliver, roll, holder.image, _renewed if certificates else None)
-    )
+    dispatch.perform(roll, actions, partial(dispatch.deliver_files, roll, holder.image, only))
     if health.silent:
         raise CitadelleError(
             f"Fait, sauf sur {', '.join(health.silent)}, qui ne répond pas : relancez à son retour."
@@ -339,7 +334,7 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     if not found.online:
         disks.move_stopped(cluster, steps)
     image = images.name(cluster.topology, "pod")
-    _perform(roll, found.actions, partial(_deliver, roll, image, None))
+    dispatch.perform(roll, found.actions, partial(dispatch.deliver_files, roll, image, None))
     return replace(scope, force=False)
 
 
@@ -379,77 +374,3 @@ def _validate(roll: Roll, found: Plan) -> None:
                 validate.patroni(cluster, nodes)
             elif having(reloadable.PARAMETERS):
                 validate.settings(cluster)
-
-
-def _perform(
-    roll: Roll, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
-) -> None:
-    """Stop at the first action that fails, and name the nodes that were not touched."""
-    watch = {*roll.cluster.topology.watch}
-    deliveries = {action.target for action in actions if action.kind is Kind.DELIVER}
-    rest = [action for action in actions if action.kind not in (Kind.BUILD, Kind.DELIVER)]
-    # Prometheus learns the certificates' new ends last: else a failed renewal would not alert.
-    for last in (False, True):
-        deliver(deliveries & watch if last else deliveries - watch)
-        batches = planning.batches([one for one in rest if (one.target in watch) is last])
-        for done, batch in enumerate(batches):
-            try:
-                act(roll, batch)
-            except CitadelleError as error:
-                if batch[0].kind not in RESTARTS:
-                    raise
-                left = [one for after in batches[done + 1 :] for one in after]
-                raise CitadelleError(
-                    f"{batch[0].target} : {error}\nArrêt ici ; nœuds pas touchés : "
-                    f"{planning.targets(left) or 'aucun'}. « invoke up » reprend."
-                ) from None
-
-
-def _deliver(
-    roll: Roll, image: str, only: Callable[[str], bool] | None, names: Collection[str]
-) -> None:
-    if readers := [reader for reader in roll.cluster.topology.readers if reader.name in names]:
-        with roll.steps.step("Livraison des fichiers"):
-            delivery.deliver(roll.cluster, image, readers, only)
-
-
-def act(roll: Roll, batch: Sequence[Action]) -> None:
-    """Carry out one action, or those that are done together."""
-    cluster, action = roll.cluster, batch[0]
-    if action.kind in (*RESTARTS, *node_maintenance.KINDS):
-        (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)
-        return
-    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}") as tell:
-        if action.kind is Kind.RELOAD:
-            reload.run(cluster, batch)
-        elif action.kind is Kind.SQL:
-            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), tell)
-            if action.changes:
-                reload.reconnect(cluster)
-        elif action.kind is Kind.CONFIGURE:
-            lifecycle.share_configuration(cluster)
-            reload.wait_shared(cluster)
-        elif action.kind is Kind.REMOVE:
-            removal.release_address([cluster.topology.container(action.target)])
-            engine.containers.remove(cluster.topology.container(action.target))
-        else:
-            lifecycle.start_alone(cluster, action.containers)
-
-
-def _restart(roll: Roll, action: Action) -> None:
-    """Restart one node of a healthy cluster, and wait until it is healthy again."""
-    cluster, node = roll.cluster, action.target
-    lifecycle.wait_healthy(cluster, HEALTH_SECONDS)
-    serves = rollout.serving(cluster.topology, node) & {*action.containers}
-    if action.kind is Kind.RESTART_PRIMARY:
-        node_restart.primary(roll, node)
-    # A failover may have made it the primary since the plan.
-    elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
-        switchover.await_preferred(cluster, node)
-        outcome = switchover.run(cluster, roll.steps, patience=roll.patience)
-        roll.notes += [outcome.problem] if outcome.problem else []
-        roll.wait_back(f"{node} devenu réplica")
-    if action.kind in (Kind.RESTART, Kind.REPLACE):
-        node_restart.restart(roll, action)
-    if action.kind is not Kind.SWITCHOVER:
-        roll.wait_back(f"{node} de retour, cluster sain")

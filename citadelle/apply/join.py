@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Sequence
 from contextlib import suppress
 
-from citadelle.apply import applied, election, etcd_member, lifecycle
+from citadelle.apply import applied, election, etcd_member, lifecycle, readiness
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -91,9 +91,9 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
     if by_kind["pg"]:
         # Last: it may take hours, and goes on without this command.
         with steps.step(f"{', '.join(by_kind['pg'])} : copie des données") as tell:
-            lifecycle.wait_replicas(cluster, tell)
+            readiness.wait_replicas(cluster, tell)
     with steps.step("Santé de tous les conteneurs"):
-        lifecycle.wait_healthy(cluster)
+        readiness.wait_healthy(cluster)
 
 
 def _replaces_lost(cluster: Cluster, new: Sequence[str]) -> str | None:

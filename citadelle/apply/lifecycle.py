@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
-import psycopg
 import yaml
 
 from citadelle import pki
@@ -20,14 +18,15 @@ from citadelle.apply import (
     outage,
     plan,
     planning,
+    readiness,
     reload,
     restoring,
     volumes,
 )
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, wait_progressing, wait_until
-from citadelle.clients import connect, dcs, engine, etcd, etcd_users, pgbouncer
+from citadelle.base.progress import Steps, console
+from citadelle.clients import dcs, engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
@@ -38,22 +37,14 @@ from citadelle.model.roles import Role
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
 from citadelle.observe import (
-    copying,
     diagnosis,
     journal,
     maintenance,
-    recovery,
     show,
     status,
-    words,
 )
 from citadelle.observe.status import Status
 
-# Named deadlines, in seconds, for a machine of two slow cores.
-PRIMARY_SECONDS = 180
-REPLICAS_SECONDS = 240
-ENTRANCES_SECONDS = 60
-HEALTH_SECONDS = 120
 # PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
 STOP_SECONDS = 60
 
@@ -88,10 +79,10 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
             near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
             first = max(near, key=cluster.topology.priority)
             start(cluster, *(near if election.identifiers(cluster) else [first]))
-            wait_primary(cluster)
+            readiness.wait_primary(cluster)
         start(cluster, *cluster.topology.container_names, spare=spare)
         _reopen_poolers(cluster, ran)
-        wait_primary(cluster)
+        readiness.wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
         settle(cluster)
         volumes.ensure_unarchived(cluster, *cluster.pg)
@@ -100,14 +91,14 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
         raise CitadelleError("\n".join(f"{line}." for line in held))
     with steps.step("PostgreSQL : réplicas") as tell:
-        wait_replicas(cluster, tell)
+        readiness.wait_replicas(cluster, tell)
         share_configuration(cluster)
     if ran:
         reload_files(cluster)
     with steps.step("Écriture et lecture par chaque entrée"):
-        wait_entrances(cluster)
+        readiness.wait_entrances(cluster)
     with steps.step("Santé de tous les conteneurs"):
-        wait_healthy(cluster)
+        readiness.wait_healthy(cluster)
     if not spare:  # else the primary may not archive yet
         backups.ensure_first(cluster, steps)
         etcd_leader.keep_apart(cluster, steps)
@@ -135,7 +126,7 @@ def _up_without(
             raise CitadelleError("Aucun PostgreSQL n'est démarré sans ce disque.")
         with steps.step("PostgreSQL : primaire"):
             start(cluster, *cluster.topology.container_names, spare=left)
-            wait_primary(cluster)
+            readiness.wait_primary(cluster)
     except CitadelleError as error:
         after = str(error)
     raise CitadelleError("\n".join([*absent.values(), after]))
@@ -178,7 +169,7 @@ def start_primary(cluster: Cluster, node: str) -> None:
     if election.suspended(cluster):
         election.appoint(cluster, dcs.read(cluster), node)
     start(cluster, node)
-    wait_primary(cluster)
+    readiness.wait_primary(cluster)
     suspend_strict(cluster)
 
 
@@ -288,7 +279,7 @@ def restart(cluster: Cluster, node: str) -> None:
         name for name in cluster.topology.services(node) if name not in cluster.topology.holders
     ]
     engine.containers.restart(*map(cluster.topology.container, names), grace=STOP_SECONDS)
-    wait_healthy(cluster)
+    readiness.wait_healthy(cluster)
 
 
 def _before_patroni(topology: Topology) -> tuple[str, ...]:
@@ -321,46 +312,6 @@ def stop_in_order(cluster: Cluster, names: Sequence[str]) -> None:
         engine.containers.stop(*map(topology.container, group))
 
 
-def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
-    """Wait until a node serves as the primary."""
-    patroni = Patroni(cluster)
-
-    def missing() -> str | None:
-        return None if patroni.leader() else _states(patroni)
-
-    marks = partial(recovery.marks, cluster.topology)
-    wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
-
-
-def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
-    """Wait until every replica streams, one of them synchronously; tell what each does."""
-    patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
-
-    def missing() -> str | None:
-        found = _unready(patroni)
-        tell(found or "")
-        return found
-
-    copying.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
-
-
-def _unready(patroni: Patroni) -> str | None:
-    """Return the state of the nodes unless every replica streams, one of them synchronously."""
-    members = patroni.members()
-    streaming = sum(m.state == "streaming" for m in members)
-    synchronous = any(m.role == "sync_standby" for m in members)
-    wanted = len(patroni.topology.pg) - 1
-    return None if streaming == wanted and synchronous else _states(patroni)
-
-
-def _states(patroni: Patroni) -> str:
-    members = patroni.members()
-    return (
-        ", ".join(f"{m.name} {words.role(m.role)}, {words.state(m.state)}" for m in members)
-        or "aucun nœud ne répond"
-    )
-
-
 def settle(cluster: Cluster) -> None:
     """Bring accounts and the shared configuration to what .env says, through the primary."""
     accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
@@ -375,37 +326,6 @@ def share_configuration(cluster: Cluster) -> None:
         # Left as it is: turned on now, it would hold every commit until a replica is copied.
         del wanted["synchronous_mode_strict"]
     patroni.ensure_configuration(wanted)
-
-
-def wait_settled(cluster: Cluster) -> None:
-    """Wait until a primary serves, both replicas follow and every entrance leads to them."""
-    wait_primary(cluster)
-    wait_replicas(cluster)
-    wait_entrances(cluster)
-
-
-def wait_entrances(cluster: Cluster) -> None:
-    """Wait until a row written through each R/W entrance reads back through each other."""
-
-    def missing() -> str | None:
-        try:
-            connect.round_trip(cluster)
-        except (psycopg.Error, CitadelleError) as error:
-            return str(error).strip().splitlines()[0]
-        return None
-
-    wait_until(missing, "Écriture puis lecture", ENTRANCES_SECONDS, "Voir « invoke status ».")
-
-
-def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
-    """Wait until nothing keeps the cluster from being healthy."""
-
-    def missing() -> str | None:
-        return "; ".join(status.health(cluster).problems()) or None
-
-    advice = "Voir « invoke status » et « invoke logs »."
-    # No marks: whoever has begun a copy waits for it in `wait_replicas`, which shows it.
-    wait_progressing(missing, set, "Cluster sain", seconds, advice)
 
 
 def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:

@@ -8,12 +8,12 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from citadelle.apply import (
+    dispatch,
     etcd_leader,
-    executor,
-    lifecycle,
     maintenance_plan,
     node_maintenance,
     planning,
+    readiness,
     rollout,
     switchover,
     vip,
@@ -87,7 +87,7 @@ def drain(roll: Roll, state: Maintenance, hours: int) -> None:
     try:
         alerts.silence_machine(cluster, name, 60 * hours)
         for action in actions:
-            executor.act(roll, [action])
+            dispatch.act(roll, [action])
         with roll.steps.step(f"Le cluster sert sans {name}"):
             wait_until(lambda: _undrained(cluster, name), "Maintenance", BACK_SECONDS)
     except CitadelleError as error:
@@ -151,14 +151,14 @@ def resume(roll: Roll, state: Maintenance) -> None:
     if not seen.leader:
         raise _start_at_once(cluster, actions, name)
     for action in actions:
-        executor.act(roll, [action])
+        dispatch.act(roll, [action])
     with roll.steps.step("Réplication synchrone habituelle"):
         switchover.await_preferred(cluster, Patroni(cluster).require_leader())
         for node in cluster.pg:
             if not topology.sync_priority(node):
                 node_maintenance.allow_synchronous(cluster, node, allowed=False)
     with roll.steps.step(f"{name} de retour, cluster sain"):
-        lifecycle.wait_healthy(cluster, BACK_SECONDS)
+        readiness.wait_healthy(cluster, BACK_SECONDS)
     if topology.is_remote(leader := Patroni(cluster).require_leader()):
         roll.notes.append(f"Le primaire, {leader}, est distant : « invoke switchover » le ramène.")
     etcd_leader.keep_apart(cluster, roll.steps)

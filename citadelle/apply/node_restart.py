@@ -16,7 +16,16 @@ from functools import partial
 
 import httpx
 
-from citadelle.apply import disks, lifecycle, pause, sessions, switchover, transactions, volumes
+from citadelle.apply import (
+    disks,
+    lifecycle,
+    pause,
+    readiness,
+    sessions,
+    switchover,
+    transactions,
+    volumes,
+)
 from citadelle.apply.actions import Action, Kind
 from citadelle.apply.defaults import DRAIN_SECONDS
 from citadelle.apply.drain import HELD_SECONDS, Wait
@@ -75,7 +84,7 @@ class Roll:
     def wait_back(self, title: str) -> None:
         """Wait until the cluster is healthy again."""
         with self.steps.step(title):
-            lifecycle.wait_healthy(self.cluster, BACK_SECONDS)
+            readiness.wait_healthy(self.cluster, BACK_SECONDS)
 
 
 def restart(roll: Roll, action: Action) -> None:

@@ -12,7 +12,7 @@ from functools import partial
 import httpx
 
 from citadelle import pki
-from citadelle.apply import applied, executor, lifecycle, pause, planning, reload
+from citadelle.apply import applied, executor, pause, planning, readiness, reload
 from citadelle.apply.drain import Wait
 from citadelle.apply.node_restart import Roll
 from citadelle.base import files
@@ -148,7 +148,7 @@ def _change_passwords(cluster: Cluster, roll: Roll) -> None:
     if problem := held.problem():
         console.print(f"[yellow]![/] {plain(problem)}")
     # What a pooler was refused while its role had another password than its file, it remembers.
-    lifecycle.wait_healthy(new)
+    readiness.wait_healthy(new)
     new.home.rotation.unlink()
 
 

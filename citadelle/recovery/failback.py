@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import etcd_member, lifecycle, revive, switchover
+from citadelle.apply import etcd_member, lifecycle, readiness, revive, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
@@ -103,7 +103,7 @@ def run(  # what was asked, by whom it is confirmed
     if recreated:
         rebuilt = _replicate(cluster, steps, known, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
-        lifecycle.wait_settled(cluster)
+        readiness.wait_settled(cluster)
         lifecycle.resume_strict(cluster)
     before()
     done = _hand_over(cluster, steps)

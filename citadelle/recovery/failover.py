@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from citadelle.apply import election, lifecycle
+from citadelle.apply import election, lifecycle, readiness
 from citadelle.apply.election import Position
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
@@ -117,7 +117,7 @@ def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
         _refuse_living(cluster, plan.absent)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
         closed_replica.promote(cluster, plan.node)
-        lifecycle.wait_primary(cluster)
+        readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         lifecycle.suspend_strict(cluster)
     with steps.step("Écriture par chaque entrée"):

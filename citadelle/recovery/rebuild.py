@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from citadelle.apply import etcd_member, lifecycle, restoring, volumes
+from citadelle.apply import etcd_member, lifecycle, readiness, restoring, volumes
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import dcs, engine, pgbackrest, postgres
@@ -114,7 +114,7 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
             return state
 
         advice = f"Voir « invoke logs --node {node} »."
-        copying.wait(cluster, missing, node, lifecycle.REPLICAS_SECONDS, advice)
+        copying.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
     pgbackrest.rebuilt(cluster.topology, node)
     lifecycle.resume_strict(cluster)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from datetime import UTC, datetime
 
-from citadelle.apply import lifecycle, planning, volumes
+from citadelle.apply import lifecycle, planning, readiness, volumes
 from citadelle.apply.pause import Pause
 from citadelle.apply.volumes import DATA, PGDATA
 from citadelle.backup import backups
@@ -235,7 +235,7 @@ def _settle(cluster: Cluster, steps: Steps, again: str) -> None:
     with steps.step("Index de textes, extensions, statistiques") as tell:
         indexes, problems = freshen.run(collations.on_primary(cluster), tell)
     with steps.step("Réplicas copiés du primaire") as tell:
-        lifecycle.wait_replicas(cluster, tell)
+        readiness.wait_replicas(cluster, tell)
     steps.durations += lifecycle.up(cluster).durations
     if cluster.topology.backup:
         with steps.step("Sauvegarde de cette version") as tell:

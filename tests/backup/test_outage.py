@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.backup import backups, repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, pgbackrest, postgres
@@ -58,7 +58,7 @@ def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -
             taken.result(CLOSED_SECONDS)
         finally:
             engine.cli.docker(repair, leader)
-            lifecycle.wait_healthy(arena)
+            readiness.wait_healthy(arena)
 
     assert len(pgbackrest.state(arena.topology)["backups"]) > before
 

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
@@ -137,7 +137,7 @@ def test_consumers_miss_no_row(site, other):
         until(lambda: Patroni(site.cluster).leader() not in (None, lost), "Autre primaire")
         followed(written)
         engine.cli.docker("start", box)
-    lifecycle.wait_healthy(site.cluster, SECONDS)
+    readiness.wait_healthy(site.cluster, SECONDS)
 
     there = {n for (n,) in site.run("registre", "registre", "TABLE ledger")}
     assert {*written} <= there

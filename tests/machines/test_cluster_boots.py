@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
@@ -97,7 +97,7 @@ def test_second_machine_dies_during_a_maintenance(lab, cluster):
     lab.hosts["srv3"].cut_power()
     try:
         assert "sont démarrés" in invoke(cluster, "machines.resume", "srv2", code=2)
-        lifecycle.wait_primary(cluster)
+        readiness.wait_primary(cluster)
     finally:
         lab.boot("srv3")
     wait_until(lambda: problems(cluster), "srv3 de retour", BACK_SECONDS)

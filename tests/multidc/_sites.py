@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import psycopg
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni
@@ -92,7 +92,7 @@ class Sites:
     def revive(self) -> None:
         """Start again what was killed and wait until the cluster is whole."""
         containers.revive(self.field)
-        lifecycle.wait_settled(self.arena)
+        readiness.wait_settled(self.arena)
 
 
 def wait_primary(sites: Sites, node: str) -> None:

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import READ_ONLY, Routing
@@ -29,7 +29,7 @@ def overflows(cluster: Cluster, node: str) -> int:
 
 def test_no_health_check_is_dropped(arena: Cluster) -> None:
     """Each would count against its load balancer for two minutes more."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     node = arena.pg[-1]
     gateway, before = arena.topology.container(f"{node}-gw"), overflows(arena, node)
     engine.cli.docker("pause", gateway)

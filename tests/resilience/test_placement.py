@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import etcd_leader, lifecycle
+from citadelle.apply import etcd_leader, readiness
 from citadelle.base.progress import Steps
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
@@ -42,10 +42,10 @@ def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str)
 @pytest.mark.variant
 def test_switchover_takes_it_along(arena: Cluster) -> None:
     """The new primary's rack is the one to leave."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     primary = Patroni(arena).leader()
     for _ in range(2):  # there and back: one of the two moves the leadership
-        lifecycle.wait_settled(arena)
+        readiness.wait_settled(arena)
         assert invoke(arena.home, "switchover").returncode == 0
         assert fits(arena)
     assert Patroni(arena).leader() == primary

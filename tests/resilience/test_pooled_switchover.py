@@ -10,7 +10,7 @@ import psycopg
 import pytest
 from psycopg_pool import ConnectionPool
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from tests.operator import invoke
@@ -55,7 +55,7 @@ def _application(arena):
 
 def test_pool_sees_no_error_and_descriptions_follow(arena):
     """Thirty connections, nearly always in a transaction; a failed one left open delays nothing."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     with contextlib.ExitStack() as stack:
         kept, stale, idle = (
             stack.enter_context(contextlib.closing(Client(connect.parameters(arena, service))))
@@ -74,7 +74,7 @@ def test_pool_sees_no_error_and_descriptions_follow(arena):
         assert sorted(int(n) for (n,) in kept.query("TABLE switched").rows) == sorted(written)
         assert kept.execute("s").rows == [(struct.pack("!i", 5),)]
         assert stale.execute("s").error == "08006"
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
 
 
 @pytest.mark.slow
@@ -92,7 +92,7 @@ def test_transactions_that_open_a_second_connection(arena):
                 outer.execute("SELECT pg_sleep(0.3)")
                 connect.write(arena, "pooled_session")
 
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     with ThreadPoolExecutor() as threads:
         workers = [threads.submit(work) for _ in range(4)]
         try:
@@ -102,4 +102,4 @@ def test_transactions_that_open_a_second_connection(arena):
 
     assert [one.exception() for one in workers] == [None] * 4
     assert (done.returncode, "sont annulées" in done.stdout) == (0, True), done.stdout + done.stderr
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
@@ -56,7 +56,7 @@ def roll(arena: Cluster, *options: str) -> subprocess.CompletedProcess[str]:
 @pytest.fixture(scope="module")
 def run(arena: Cluster) -> Run:
     """Roll everything while clients write and read through the poolers."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     before = starts(arena.topology)
     return Run(served_during(arena, ROLL_SECONDS, "roll"), before, starts(arena.topology))
 
@@ -64,9 +64,9 @@ def run(arena: Cluster) -> Run:
 @pytest.fixture
 def settled(arena: Cluster) -> Iterator[Cluster]:
     """The cluster at rest, before and after."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     yield arena
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
 
 
 def test_it_succeeds(run: Run) -> None:

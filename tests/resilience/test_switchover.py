@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from citadelle.apply import deadman, lifecycle
+from citadelle.apply import deadman, readiness
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine, pgbouncer
@@ -76,7 +76,7 @@ def place(arena: Cluster) -> Place:
 
 def settle(arena: Cluster) -> None:
     """Wait until the next switchover would be possible, timers of the last one included."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     wait_until(lambda: timers(arena), "Minuteries", 2 * deadman.LIMIT_SECONDS)
 
 

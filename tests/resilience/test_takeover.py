@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import etcd_member, lifecycle
+from citadelle.apply import etcd_member, readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine
@@ -98,7 +98,7 @@ def watched(arena: Cluster) -> Iterator[Judge]:
         yield judge
         if journal.load(arena.home) is not None:
             failback.run(arena, Steps(), agree)
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
@@ -23,7 +23,7 @@ NEW_SECONDS = 60
 
 def test_new_primary_is_seen(arena: Cluster) -> None:
     """Within seconds; and nobody is woken for it."""
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
     patroni, prometheus = Patroni(arena), Prometheus(arena)
     old, killed = patroni.leader(), time.monotonic()
     engine.cli.docker("kill", arena.topology.container(str(old)))
@@ -40,7 +40,7 @@ def test_new_primary_is_seen(arena: Cluster) -> None:
     print(f"{found[0]} vu après {time.monotonic() - started:.1f} s")
     # A minute without a synchronous replica would rightly wake somebody.
     engine.cli.docker("start", arena.topology.container(str(old)))
-    lifecycle.wait_settled(arena)
+    readiness.wait_settled(arena)
 
     since = f"[{time.monotonic() - killed:.0f}s]"
     urgent = f'count_over_time(ALERTS{{alertstate="firing", gravite="critique"}}{since})'

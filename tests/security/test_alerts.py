@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
@@ -39,7 +39,7 @@ def told(copy: Cluster) -> Iterator[str]:
         finally:
             engine.cli.docker("unpause", *gateways)
             # The load balancers look again every second or two: the next test finds it serving.
-            lifecycle.wait_settled(copy)
+            readiness.wait_settled(copy)
         yield alert_receivers.received(copy)
 
 

@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
@@ -185,7 +185,7 @@ def strict(copy: Cluster) -> Iterator[Cluster]:
     apply(copy, POOLING="strict", PG_HBA_EXTRA="")
     yield Cluster.load(copy.home)
     apply(copy, POOLING="souple")
-    lifecycle.wait_settled(Cluster.load(copy.home))
+    readiness.wait_settled(Cluster.load(copy.home))
 
 
 @pytest.mark.parametrize("port", ["haproxy_rw_port", "haproxy_ro_port"])

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.backup import repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
@@ -115,7 +115,7 @@ def test_copied_again_promoted_and_backed_up(moved, loops):
         succeed(cluster, "switchover")
     before = [*wal.iterdir()]
     succeed(cluster, "patronictl", "--arguments", f"reinit {cluster.name} {node} --force --wait")
-    lifecycle.wait_settled(cluster)
+    readiness.wait_settled(cluster)
     succeed(cluster, "switchover", "--to", node)
     succeed(cluster, "backup")
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 
-from citadelle.apply import executor, lifecycle
+from citadelle.apply import executor, readiness
 from citadelle.apply.node_restart import Roll
 from citadelle.apply.rollout import Scope
 from citadelle.backup import backups
@@ -97,7 +97,7 @@ def overlap(first: Fault, second: Fault) -> Fault:
         undo.callback(first.restore, earlier)
         first.inject(earlier)
         let_pass(first.hold_seconds, first.title)
-        lifecycle.wait_primary(field.cluster)
+        readiness.wait_primary(field.cluster)
         undo.callback(second.restore, field)
         second.inject(field)
 

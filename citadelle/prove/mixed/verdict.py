@@ -9,7 +9,7 @@ from uuid import UUID
 
 import psycopg
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
@@ -68,7 +68,7 @@ def replication(cluster: Cluster) -> list[str]:
         target = int(ask(POSITION))
         wait_advancing(behind, "Réplication", STALLED_SECONDS, "Voir « invoke status ».")
         # ... and that readers are led to them again.
-        lifecycle.wait_settled(cluster)
+        readiness.wait_settled(cluster)
     except CitadelleError as error:
         return [str(error)]
     return []

@@ -12,7 +12,7 @@ import httpx
 import psycopg
 from psycopg import sql
 
-from citadelle.apply import lifecycle
+from citadelle.apply import readiness
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
@@ -171,7 +171,7 @@ class Scenario:
             leader, "POST", "/switchover", body=body, auth=patroni.auth, seconds=SWITCHOVER_SECONDS
         )
         answer.raise_for_status()
-        lifecycle.wait_settled(self.cluster)
+        readiness.wait_settled(self.cluster)
 
     def _each_host(self, service: str) -> Iterator[dict[str, Any]]:
         """Yield the parameters of one service, one host at a time."""

@@ -9,7 +9,7 @@ import signal
 import pytest
 from invoke.exceptions import Exit
 
-from citadelle.apply import lifecycle, removal
+from citadelle.apply import lifecycle, readiness, removal
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals
@@ -88,7 +88,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     """What the engine is asked to do."""
     found: list[tuple[str, ...]] = []
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: found.append(argv))
-    monkeypatch.setattr(lifecycle, "wait_healthy", lambda *_: None)
+    monkeypatch.setattr(readiness, "wait_healthy", lambda *_: None)
     return found
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import lifecycle, revive
+from citadelle.apply import lifecycle, readiness, revive
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -24,7 +24,7 @@ def fail_back(monkeypatch, home, restarting):
     for module, name in (
         (quorum, "alone"),
         (fence, "lift"),
-        (lifecycle, "wait_settled"),
+        (readiness, "wait_settled"),
         (lifecycle, "resume_strict"),
         (failback, "_hand_over"),
     ):

@@ -1,0 +1,103 @@
+"""The actions of a plan, run in order, each by the code of its kind."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from citadelle.apply import (
+    lifecycle,
+    node_maintenance,
+    node_restart,
+    planning,
+    readiness,
+    reload,
+    removal,
+    rollout,
+    switchover,
+)
+from citadelle.apply.actions import Action, Kind
+from citadelle.apply.node_restart import Roll
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import delivery
+
+# For a cluster to be healthy again before its first restart.
+HEALTH_SECONDS = 30
+RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
+
+
+def perform(
+    roll: Roll, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
+) -> None:
+    """Stop at the first action that fails, and name the nodes that were not touched."""
+    watch = {*roll.cluster.topology.watch}
+    deliveries = {action.target for action in actions if action.kind is Kind.DELIVER}
+    rest = [action for action in actions if action.kind not in (Kind.BUILD, Kind.DELIVER)]
+    # Prometheus learns the certificates' new ends last: else a failed renewal would not alert.
+    for last in (False, True):
+        deliver(deliveries & watch if last else deliveries - watch)
+        batches = planning.batches([one for one in rest if (one.target in watch) is last])
+        for done, batch in enumerate(batches):
+            try:
+                act(roll, batch)
+            except CitadelleError as error:
+                if batch[0].kind not in RESTARTS:
+                    raise
+                left = [one for after in batches[done + 1 :] for one in after]
+                raise CitadelleError(
+                    f"{batch[0].target} : {error}\nArrêt ici ; nœuds pas touchés : "
+                    f"{planning.targets(left) or 'aucun'}. « invoke up » reprend."
+                ) from None
+
+
+def deliver_files(
+    roll: Roll, image: str, only: Callable[[str], bool] | None, names: Collection[str]
+) -> None:
+    """Deliver these containers' files, or ``only`` some paths."""
+    if readers := [reader for reader in roll.cluster.topology.readers if reader.name in names]:
+        with roll.steps.step("Livraison des fichiers"):
+            delivery.deliver(roll.cluster, image, readers, only)
+
+
+def act(roll: Roll, batch: Sequence[Action]) -> None:
+    """Carry out one action, or those that are done together."""
+    cluster, action = roll.cluster, batch[0]
+    if action.kind in (*RESTARTS, *node_maintenance.KINDS):
+        (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)
+        return
+    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}") as tell:
+        if action.kind is Kind.RELOAD:
+            reload.run(cluster, batch)
+        elif action.kind is Kind.SQL:
+            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), tell)
+            if action.changes:
+                reload.reconnect(cluster)
+        elif action.kind is Kind.CONFIGURE:
+            lifecycle.share_configuration(cluster)
+            reload.wait_shared(cluster)
+        elif action.kind is Kind.REMOVE:
+            removal.release_address([cluster.topology.container(action.target)])
+            engine.containers.remove(cluster.topology.container(action.target))
+        else:
+            lifecycle.start_alone(cluster, action.containers)
+
+
+def _restart(roll: Roll, action: Action) -> None:
+    """Restart one node of a healthy cluster, and wait until it is healthy again."""
+    cluster, node = roll.cluster, action.target
+    readiness.wait_healthy(cluster, HEALTH_SECONDS)
+    serves = rollout.serving(cluster.topology, node) & {*action.containers}
+    if action.kind is Kind.RESTART_PRIMARY:
+        node_restart.primary(roll, node)
+    # A failover may have made it the primary since the plan.
+    elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
+        switchover.await_preferred(cluster, node)
+        outcome = switchover.run(cluster, roll.steps, patience=roll.patience)
+        roll.notes += [outcome.problem] if outcome.problem else []
+        roll.wait_back(f"{node} devenu réplica")
+    if action.kind in (Kind.RESTART, Kind.REPLACE):
+        node_restart.restart(roll, action)
+    if action.kind is not Kind.SWITCHOVER:
+        roll.wait_back(f"{node} de retour, cluster sain")

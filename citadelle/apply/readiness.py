@@ -1,0 +1,97 @@
+"""Waits for a cluster to be ready: its primary, replicas, listeners and health."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import psycopg
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_progressing, wait_until
+from citadelle.clients import connect
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.observe import (
+    copying,
+    recovery,
+    status,
+    words,
+)
+
+# Named deadlines, in seconds, for a machine of two slow cores.
+PRIMARY_SECONDS = 180
+REPLICAS_SECONDS = 240
+ENTRANCES_SECONDS = 60
+HEALTH_SECONDS = 120
+
+
+def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
+    """Wait until a node serves as the primary."""
+    patroni = Patroni(cluster)
+
+    def missing() -> str | None:
+        return None if patroni.leader() else _states(patroni)
+
+    marks = partial(recovery.marks, cluster.topology)
+    wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
+
+
+def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
+    """Wait until every replica streams, one of them synchronously; tell what each does."""
+    patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
+
+    def missing() -> str | None:
+        found = _unready(patroni)
+        tell(found or "")
+        return found
+
+    copying.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
+
+
+def _unready(patroni: Patroni) -> str | None:
+    """Return the state of the nodes unless every replica streams, one of them synchronously."""
+    members = patroni.members()
+    streaming = sum(m.state == "streaming" for m in members)
+    synchronous = any(m.role == "sync_standby" for m in members)
+    wanted = len(patroni.topology.pg) - 1
+    return None if streaming == wanted and synchronous else _states(patroni)
+
+
+def _states(patroni: Patroni) -> str:
+    members = patroni.members()
+    return (
+        ", ".join(f"{m.name} {words.role(m.role)}, {words.state(m.state)}" for m in members)
+        or "aucun nœud ne répond"
+    )
+
+
+def wait_settled(cluster: Cluster) -> None:
+    """Wait until a primary serves, both replicas follow and every entrance leads to them."""
+    wait_primary(cluster)
+    wait_replicas(cluster)
+    wait_entrances(cluster)
+
+
+def wait_entrances(cluster: Cluster) -> None:
+    """Wait until a row written through each R/W entrance reads back through each other."""
+
+    def missing() -> str | None:
+        try:
+            connect.round_trip(cluster)
+        except (psycopg.Error, CitadelleError) as error:
+            return str(error).strip().splitlines()[0]
+        return None
+
+    wait_until(missing, "Écriture puis lecture", ENTRANCES_SECONDS, "Voir « invoke status ».")
+
+
+def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
+    """Wait until nothing keeps the cluster from being healthy."""
+
+    def missing() -> str | None:
+        return "; ".join(status.health(cluster).problems()) or None
+
+    advice = "Voir « invoke status » et « invoke logs »."
+    # No marks: whoever has begun a copy waits for it in `wait_replicas`, which shows it.
+    wait_progressing(missing, set, "Cluster sain", seconds, advice)

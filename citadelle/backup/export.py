@@ -67,7 +67,7 @@ def write(cluster: Cluster, place: Path, steps: Steps) -> Path:
     with steps.step("Sauvegardes et WAL") as tell:
         _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), tell)
     names = [images.name(cluster.topology, stage) for stage in images.STAGES]
-    with steps.step("Images du cluster"), _piped("save", *names) as (_, saved):
+    with steps.step("Images du cluster"), _piped(*engine.images.save_command(*names)) as (_, saved):
         work.add(IMAGES, time.time(), saved, lambda _: None)
     notice = render.template("backup/export.txt.j2", s=cluster.settings, images=names)
     (work.folder / "LISEZMOI.txt").write_text(notice, encoding="utf-8")
@@ -180,7 +180,7 @@ def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], Non
 
 @contextmanager
 def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
-    """Yield the input and the output of ``docker``; CitadelleError unless it ends well."""
+    """Yield the input and the output of a command; CitadelleError unless it ends well."""
     pipe, whole = subprocess.PIPE, False
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (

@@ -47,6 +47,7 @@ def test_doctor_knows_that_the_images_are_kept(arena, disk):
     assert len([*disk.iterdir()]) == 1
 
 
+@pytest.mark.essential
 def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
     """A damaged file is named first."""
     task = ("restore", "--aside", "--from", str(disk), "--to", "dernier", "--table", "exported")

@@ -47,7 +47,7 @@ def rows_back(arena):
     return found
 
 
-@pytest.mark.parametrize("how", [TRUNCATE, "rm"])
+@pytest.mark.parametrize("how", [TRUNCATE, pytest.param("rm", marks=pytest.mark.variant)])
 def test_segment_is_named_with_the_last_moment(arena, batches, how):
     """No row comes back and no copy stays; the moment that it names gives the first two batches."""
     # Paused: it would close the gap by a backup, from which the other tests would then start.

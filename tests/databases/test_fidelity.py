@@ -66,7 +66,7 @@ def test_text_sorts_and_matches_as_at_the_source(site, former, load, name, optio
     expected = former.sql(NAMES + ANSWERS, name)
     dump = former.dump("pg_dump", "--create", "--no-owner", name)
 
-    assert "0 différence" in load(dump.replace(b"fr_FR.ISO-8859-15", b"fr_FR@euro"))
+    assert " 0 différence" in load(dump.replace(b"fr_FR.ISO-8859-15", b"fr_FR@euro"))
     site.task("db.clone", name, copy := f"{name}_copie")
 
     assert expected.endswith("ÉTÉ0")
@@ -130,7 +130,7 @@ def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
     assert all(word in said for word in ("dblink", "CREATEDB", "SUPERUSER", "MD5"))
     with started(site.home, "db.load", str(tmp_path / "x"), "--yes") as first:
         first.until("    planning")
-    assert "0 différence" in load(dump, "--yes", code=1)
+    assert " 0 différence" in load(dump, "--yes", code=1)
 
     site.passwords |= {"rh": "un", "anne.d": "deux"}
     for name in ("paie", "planning"):

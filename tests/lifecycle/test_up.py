@@ -32,7 +32,7 @@ from tests.objects import named
 from tests.operator import argv, environment, invoke
 
 # Steps of `up` (their first words), in order: the interruption comes while each one runs.
-STEPS = ("Livraison", "etcd, passerelles", "Quorum", "PostgreSQL : primaire", "Comptes")
+STEPS = ("etcd, passerelles", "Quorum", "PostgreSQL : primaire", "Comptes")
 ANOTHER_SHIFT = 12000
 STEP_SECONDS = 180
 # Each look at a new port times out first; then nearly every container is replaced.

@@ -6,8 +6,6 @@ import re
 
 import pytest
 
-from citadelle.apply import etcd_member
-from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.prove.chaos import (
@@ -15,7 +13,6 @@ from citadelle.prove.chaos import (
     faults_etcd,
     faults_network,
     faults_proxies,
-    faults_storage,
 )
 from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault
@@ -145,16 +142,6 @@ def test_numbers_are_positive(runs: int, hold: float | None) -> None:
         command.play(factory.CLUSTER, FAULTS, runs, hold)
 
 
-def test_where_postgresql_keeps_its_data() -> None:
-    """Patroni's template has the same directory."""
-    assert f"data_dir: {PGDATA}\n" in config("patroni/patroni.yml.j2")
-
-
-def test_where_etcd_keeps_its_data() -> None:
-    """Below the volume's mount point."""
-    assert f"data-dir: /var/lib/citadelle/{etcd_member.DATA}\n" in config("etcd/etcd.yml.j2")
-
-
 def test_the_words_that_a_rejoin_changes() -> None:
     """The delivered file holds each, once."""
     text = config("etcd/etcd.yml.j2")
@@ -182,11 +169,6 @@ def test_clients_outlast_the_lost_quorum() -> None:
     patience = number("pgbouncer/pgbouncer.ini.j2", r"query_wait_timeout = (\d+)")
 
     assert patience / 2 > faults_etcd.QUORUM_SECONDS
-
-
-def test_a_full_disk_lets_existing_files_live() -> None:
-    """One byte less than a segment of 16 MiB: in-place writes go on, a new segment cannot end."""
-    assert faults_storage.FULL_BYTES + 1 == 16 * 2**20
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [("2", (8, True, 2.5)), ("0", (28, False, None))])

@@ -67,9 +67,8 @@ def run(
         read_back(source)
     except UnusableError as error:
         # What this fetch wrote, and nothing that was there before.
-        source.writer().run(
-            "find", PLACE, "-type", "f", "-newerct", work.created.isoformat(), "-delete"
-        )
+        written = ("find", PLACE, "-type", "f", "-newerct", work.created.isoformat())
+        source.writer().run(*written, "-delete", seconds=backups.DAY)
         raise CitadelleError(
             f"{error}\nSi cette copie a été altérée : « invoke backup.fetch --at MOMENT » la rend "
             "telle qu'elle était avant."

@@ -141,6 +141,8 @@ def test_vanished_database_returns(dpi: Cluster) -> None:
     assert f"« {BASE} » a disparu" in invoke(dpi.home, "doctor").stdout
 
     done = invoke(dpi.home, "restore", "--database", BASE, "--to", moment.isoformat(), "--yes")
-    assert (done.returncode, " 0 différence" in done.stdout) == (0, True), done.stdout + done.stderr
+    assert (done.returncode, " 0 différence" in " ".join(done.stdout.split())) == (0, True), (
+        done.stdout + done.stderr
+    )
 
     assert run(dpi, COUNT) == [(11,)]

@@ -10,6 +10,7 @@ import pytest
 
 import tasks
 from citadelle import pki
+from citadelle.base.progress import console
 from citadelle.commands.__main__ import Operator
 from citadelle.model.cluster import Cluster
 from tests.unit.env_files import write_env
@@ -146,7 +147,7 @@ def test_certificates_are_readable_at_80_columns(
     invoke: Invoke, ready: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No line is longer, and no name, date or number is cut or broken."""
-    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(console, "_width", 80)  # Rich has read COLUMNS at import
     lines = invoke(ready.home.path, "certs.list").stdout.splitlines()
     words = {word.rstrip(",") for line in lines for word in line.split()}
 

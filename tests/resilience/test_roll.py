@@ -136,7 +136,6 @@ def test_changed_file_is_taken(settled: Cluster) -> None:
     assert touched == [pooler, f"{pooler}-metrics"]
 
 
-@pytest.mark.variant
 def test_one_machine(settled: Cluster) -> None:
     """--node restarts that machine's containers, and no other."""
     node = next(m.name for m in members(settled) if m.role != "leader")

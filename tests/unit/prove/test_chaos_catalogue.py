@@ -13,6 +13,7 @@ from citadelle.prove.chaos import (
     faults_etcd,
     faults_network,
     faults_proxies,
+    faults_storage,
 )
 from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
 from citadelle.prove.chaos.fault import Fault
@@ -180,3 +181,8 @@ def test_without_succession(seconds: str, expected: tuple[float, bool, float | N
     found = fault.held(None, topology)
 
     assert (fault.hold(topology), found.succeeded, found.max_gap_seconds) == expected
+
+
+def test_a_full_disk_lets_existing_files_live() -> None:
+    """One byte less than a segment of 16 MiB: in-place writes go on, a new segment cannot end."""
+    assert faults_storage.FULL_BYTES + 1 == 16 * 2**20

@@ -13,6 +13,8 @@ from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
+from citadelle.prove.chaos import run
+from citadelle.prove.chaos.fault import REBUILD_SECONDS
 
 pytestmark = pytest.mark.disruptive
 
@@ -23,7 +25,8 @@ NEW_SECONDS = 60
 
 def test_new_primary_is_seen(arena: Cluster) -> None:
     """Within seconds; and nobody is woken for it."""
-    readiness.wait_settled(arena)
+    # Until the failover agent watches, a failover waits for the lease, and alerts rightly fire.
+    run.await_health(run.instruments(arena), REBUILD_SECONDS, "")
     patroni, prometheus = Patroni(arena), Prometheus(arena)
     old, killed = patroni.leader(), time.monotonic()
     engine.cli.docker("kill", arena.topology.container(str(old)))

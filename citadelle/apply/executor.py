@@ -40,7 +40,7 @@ from citadelle.deploy.disks import check as check_disks
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 from citadelle.pki.site import service
 
 # A start, the changes, and what only their reload shows to need a restart; then it is stuck.

@@ -21,6 +21,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.places import KINDS, Node, kind_of
 from citadelle.model.roles import Role
 from citadelle.observe import journal, status
+from citadelle.observe.snapshot import NO_STANDBY
 
 
 def joining(cluster: Cluster) -> tuple[str, ...]:
@@ -39,7 +40,7 @@ def joining(cluster: Cluster) -> tuple[str, ...]:
     if not new or len(new) == len(topology.nodes) or beside:
         return ()
     # A machine that died may have taken the only synchronous replica with it.
-    cured = [status.NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
+    cured = [NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
     try:
         seen = status.health(without(cluster, new)).require(cured, complete=False)
         if seen.leader in new:

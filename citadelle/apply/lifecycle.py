@@ -43,7 +43,7 @@ from citadelle.observe import (
     show,
     status,
 )
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 
 # PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
 STOP_SECONDS = 60

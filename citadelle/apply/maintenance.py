@@ -28,6 +28,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.located import Machine
 from citadelle.observe import alerts, journal, maintenance, status
 from citadelle.observe.maintenance import Maintenance
+from citadelle.observe.snapshot import NO_STANDBY, Status
 
 
 def machine(cluster: Cluster, name: str) -> Machine:
@@ -68,7 +69,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     state = state if seen.drained else None
     # Without a synchronous standby, the plan's first action makes one.
     problems = [*seen.problems()] if not state else maintenance_plan.problems_elsewhere(seen, name)
-    if problems := [one for one in problems if one != status.NO_STANDBY]:
+    if problems := [one for one in problems if one != NO_STANDBY]:
         raise CitadelleError(
             f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
         )
@@ -103,7 +104,7 @@ def _undrained(cluster: Cluster, name: str) -> str | None:
     return "; ".join([*running, *maintenance_plan.problems_elsewhere(seen, name)]) or None
 
 
-def _starts(cluster: Cluster, name: str) -> tuple[status.Status, list[Action]]:
+def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
     """Return what is seen, and what starts a machine's nodes; CitadelleError if they must not."""
     journal.refuse(cluster.home, "Relancer une machine")
     if name in (seen := status.health(cluster)).silent:

@@ -11,7 +11,7 @@ from citadelle.model import vip
 from citadelle.model.places import kind_of
 from citadelle.model.topology import Topology
 from citadelle.observe.maintenance import nodes_of
-from citadelle.observe.status import NO_STANDBY, Status
+from citadelle.observe.snapshot import NO_STANDBY, Status
 
 STOPPING = ("watch", "pg", "vip", "pgbouncer", "haproxy", "backup", "etcd")
 STARTING = ("etcd", "backup", "pg", "haproxy", "pgbouncer", "vip", "watch")

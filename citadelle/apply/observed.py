@@ -21,7 +21,7 @@ from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
 from citadelle.model.inventory import PLANES
 from citadelle.observe import status
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 
 Found = TypeVar("Found")
 

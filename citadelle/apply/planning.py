@@ -21,7 +21,7 @@ from citadelle.base.progress import console, plain
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 
 TITLES = {
     Kind.BUILD: "Construction",

@@ -18,7 +18,7 @@ from citadelle.deploy.reloadable import Effect
 from citadelle.model.places import kind_of
 from citadelle.model.roles import Container
 from citadelle.model.topology import Topology
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 
 POOLED_WAIT = "les clients du pooler attendent, sans erreur (en mode session, ils se reconnectent)"
 WRITERS_CUT = f"{POOLED_WAIT} ; les sessions directes du primaire sont coupées"

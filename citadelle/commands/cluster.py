@@ -31,7 +31,7 @@ from citadelle.commands.shared import (
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
-    from citadelle.observe import status
+    from citadelle.observe.snapshot import Status
 
 
 @task(name="env")
@@ -185,7 +185,7 @@ def doctor(_c: Context, json: bool = False) -> None:
             doctor_.show(found)
 
 
-def _print_status(seen: status.Status, *, as_json: bool) -> None:
+def _print_status(seen: Status, *, as_json: bool) -> None:
     from citadelle.observe import show
 
     if as_json:

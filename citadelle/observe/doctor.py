@@ -12,7 +12,7 @@ from rich.markup import escape
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
 from citadelle.model.quoting import entry, identifier
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 from citadelle.observe.vitals import Row, Vitals
 
 GIB = 1024**3

@@ -26,7 +26,7 @@ from citadelle.model.places import kind_of
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.observe import words
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 
 # Only at its beginning is a line PostgreSQL's own: a pooler writes what its clients are called.
 POSTGRESQL = re.compile(r'(?P<name>(\S+ +\| )?)(?P<entry>\{"timestamp":.*\})', re.DOTALL)

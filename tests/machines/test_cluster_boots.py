@@ -12,7 +12,7 @@ from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
-from citadelle.observe.status import NO_STANDBY
+from citadelle.observe.snapshot import NO_STANDBY
 from citadelle.prove.chaos import report, run
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from citadelle.prove.mixed import databases

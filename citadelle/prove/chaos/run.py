@@ -20,6 +20,7 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import recovery, status
+from citadelle.observe.snapshot import replication_problems
 from citadelle.prove.chaos import mend, outcome
 from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault, Field
 from citadelle.prove.chaos.judge import Answer, Judge
@@ -80,7 +81,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
 def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     """Return what keeps the cluster from full health; empty when every entrance serves too."""
     # One request while a node recovers: a full look runs commands in its container, and slows it.
-    if found := status.replication_problems(cluster.topology, *Patroni(cluster).view()):
+    if found := replication_problems(cluster.topology, *Patroni(cluster).view()):
         return found
     seen = status.observe(cluster)
     if found := seen.problems():

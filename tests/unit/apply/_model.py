@@ -11,7 +11,7 @@ from citadelle.apply.parameters import MATCHED
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.patroni import Member
 from citadelle.deploy.delivery import Delivered
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
 AT_START = {"shared_buffers", "wal_buffers", "wal_level", "wal_log_hints", *MATCHED}

@@ -16,7 +16,7 @@ from citadelle.deploy import containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import journal, status
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
 NEW = {"datacenter": "dc1", "priority": 80}

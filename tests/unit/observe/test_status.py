@@ -14,7 +14,7 @@ from citadelle.clients.etcd import Member as Etcd
 from citadelle.clients.patroni import Member
 from citadelle.model.topology import Topology
 from citadelle.observe import show
-from citadelle.observe.status import Status
+from citadelle.observe.snapshot import Status
 from tests.laboratory import CONTAINERS, ETCD
 from tests.unit import factory
 

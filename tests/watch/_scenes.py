@@ -118,6 +118,27 @@ SCENES = (
         step_seconds=2,
     ),
     Scene("réplica redémarré", {up("patroni", "pg3", "remote"): "1x50 0x8 1x92"}),
+    # PostgreSQL is scraped once a minute: a failed scrape stays the last value until the next.
+    Scene(
+        "trois redémarrages, chacun pendant la collecte de PostgreSQL",
+        {
+            up("patroni", "pg2", "dc1"): "1x23 0 1x10 0 1x22 0 1x90",
+            up("postgresql", "pg2", "dc1"): "1x12 _x11 0 _x11 0 _x23 0 _x11 1x80",
+        },
+    ),
+    Scene(
+        "nœud qui redémarre en boucle",
+        {
+            up("patroni", "pg2", "dc1"): "1x23" + " 1 0x4" * 22,
+            up("postgresql", "pg2", "dc1"): "1x23 0x130",
+        },
+        ("NoeudMuet",),
+    ),
+    Scene(
+        "exporteur de PostgreSQL arrêté trois minutes",
+        {up("postgresql", "pg2", "dc1"): "1x23 0x35 1x90"},
+        ("NoeudMuet",),
+    ),
     Scene("personne ne mène", {patroni("primary", "pg1"): GONE}, ("AucunPrimaire",)),
     Scene(
         "machine saturée : le primaire sert, et ne répond pas à temps",

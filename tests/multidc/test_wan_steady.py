@@ -15,6 +15,12 @@ SLOW = Link(latency_ms=80, jitter_ms=20, loss_percent=2)
 LEASES = 3
 
 
+@pytest.fixture(autouse=True)
+def _rejoined(arena: Cluster) -> None:
+    """After an earlier test's cut, the remote member takes some seconds to catch up."""
+    etcd.wait_quorum(arena)
+
+
 def _leader(client):
     return next(member.name for member in client.members() if member.leader)
 

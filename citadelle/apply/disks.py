@@ -71,7 +71,7 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
     described.require(cluster, store, [], moves)
     present = _containers(cluster, node)
     running = _running(cluster, node)
-    engine.containers.stop(*running)
+    engine.containers.stop(*present)  # between two restarts, Podman shows one as stopped
     started = _started(present)
     try:
         _copy(cluster, store, moves, tell)

@@ -59,15 +59,11 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     engine.containers.set_restart_policy("no", *names)
     # Who writes first; thawed, a frozen one would go on for the time of a stop.
     writers = {topology.container(node) for node in topology.pg}
-    if gentle := [name for name in _running(names) if name in writers]:
-        engine.containers.stop(*gentle, grace=lifecycle.STOP_SECONDS)
-    engine.containers.kill(*_running(names, paused=True))
-
-
-def _running(names: Sequence[str], *, paused: bool = False) -> list[str]:
-    """Return those of the containers that run; frozen ones only if asked for."""
-    found = map(engine.containers.get, names)
-    return [one.name for one in found if one.running and (paused or one.status != "paused")]
+    found = engine.containers.find(*(name for name in names if name in writers))
+    # Running or not: Podman may be about to restart one, under its former policy.
+    gentle = [one.name for one in found if one.status != "paused"]
+    engine.containers.stop(*gentle, grace=lifecycle.STOP_SECONDS)
+    engine.containers.kill(*(one.name for one in map(engine.containers.get, names) if one.running))
 
 
 def allow(topology: Topology, kept: dict[str, str], *nodes: str) -> None:

@@ -53,7 +53,15 @@ class Project:
     def stop(self, *services: str) -> None:
         """Stop those that run."""
         own = hosts.grouped(services)
-        hosts.each(own, lambda machine: self._run(machine, "stop", *own[machine]))
+
+        def there(machine: Machine) -> None:
+            self._run(machine, "stop", *own[machine])
+            if hosts.is_podman(machine):
+                model = self._model(machine)["services"]
+                for service in own[machine]:
+                    containers.ensure_stopped(Located(model[service]["container_name"], machine))
+
+        hosts.each(own, there)
 
     def run_command(self, service: str, *argv: str, terminal: bool) -> list[str]:
         """Return a command line that runs a program in a one-off container of a service."""

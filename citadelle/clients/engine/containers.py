@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
 from citadelle.model.located import HERE, Located, Machine
 
@@ -144,12 +145,58 @@ def start(*names: str) -> None:
 
 def stop(*names: str, grace: int = 0) -> None:
     """Stop them; killed after ``grace`` seconds, by default those of their definition."""
+    _stop(names, grace)
+    for name in names:
+        if hosts.is_podman(hosts.where(name)):
+            ensure_stopped(name, grace)
+
+
+def _stop(names: Iterable[str], grace: int) -> None:
     _order(
         names,
         "stop",
         *cli.options(time=grace),
         seconds=SECONDS + grace if grace else cli.PATIENCE_SECONDS,
     )
+
+
+def ensure_stopped(name: str, grace: int = 0) -> None:
+    """On Podman, stop a container that a stop has left in its restart loop.
+
+    Between an exit and the restart, its API accepts a stop and ignores it (StopContainer in
+    pkg/api/handlers/compat/containers_stop.go).
+    """
+
+    def inspect(one: str) -> api.Json:
+        return dict(api.call(hosts.where(name), f"{api.LIBPOD}/containers/{one}/json"))
+
+    def restarting() -> str | None:
+        try:
+            found = inspect(name)
+        except api.MissingError:
+            return None
+        if podman.is_down(found["State"]):
+            return None
+        # It is not restarted without the holder of its network, and stays `stopped`.
+        holders = (inspect(one)["State"] for one in found["Dependencies"] or ())
+        if found["State"]["Status"] == "stopped" and any(map(podman.is_down, holders)):
+            return None
+        _stop([name], 1 if _cancel_restart(name) else grace)
+        return "Podman le relance"
+
+    advice = f"Lancez « sudo podman stop {name} » sur sa machine, puis la même commande."
+    wait_until(restarting, f"Arrêt de {name}", SECONDS + grace, advice, poll=0.05)
+
+
+def _cancel_restart(name: str) -> bool:
+    """Run `podman init`, which starts no program; false if refused, as when it has restarted."""
+    with (
+        suppress(CitadelleError),
+        api.connection(hosts.where(name), SECONDS) as link,
+        api.send(link, f"{api.LIBPOD}/containers/{name}/init", {}),
+    ):
+        return True
+    return False
 
 
 def restart(*names: str, grace: int = 0) -> None:

@@ -29,6 +29,16 @@ VARIABLES = {"container", "HOME", "HOSTNAME", "TERM"}
 BUILDER_LABEL = "io.buildah.version"
 
 
+def is_down(state: Mapping[str, Any]) -> bool:
+    """Tell from the ``State`` of its own API whether a container stays down until it is started.
+
+    ``stopped`` lasts from an exit until the restart policy is applied.
+    """
+    if state["Status"] == "stopped":
+        return bool(state.get("StoppedByUser"))
+    return state["Status"] not in ("running", "paused", "stopping")
+
+
 def tmpfs(
     mounts: Iterable[str], taken: Iterable[str] = (), *, from_root: bool = False
 ) -> list[str]:

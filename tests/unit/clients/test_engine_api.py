@@ -4,6 +4,7 @@ import json
 import socketserver
 import struct
 import threading
+from contextlib import nullcontext
 from http.server import BaseHTTPRequestHandler
 
 import pytest
@@ -154,3 +155,26 @@ def test_refusals(api, found, wanted, said):
     reasons = engine.system.refusals(engine.system.info(machine), machine)
 
     assert [said in one for one in reasons] == [True] * bool(said)
+
+
+@pytest.mark.parametrize("api", [PODMAN], indirect=True)
+@pytest.mark.parametrize(
+    ("status", "holder", "down"),
+    [
+        ("stopped", "running", False),
+        ("stopped", "stopped", False),
+        ("running", "exited", False),
+        ("stopped", "exited", True),
+        ("exited", "running", True),
+    ],
+)
+def test_stop_is_read_back(api, monkeypatch, status, holder, down):
+    """Podman ignores every stop here: an error, unless no restart can come."""
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: "")
+    monkeypatch.setattr(engine.containers, "SECONDS", 1)
+    path = engine.api.LIBPOD + "/containers/{}/json"
+    api.answers[path.format("net")] = {"State": {"Status": holder}}
+    api.answers[path.format("pg1")] = {"State": {"Status": status}, "Dependencies": ["net"]}
+
+    with nullcontext() if down else pytest.raises(CitadelleError, match="sudo podman stop pg1"):
+        engine.containers.stop("removed", "pg1")

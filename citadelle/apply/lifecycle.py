@@ -304,12 +304,15 @@ def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
         compose.up(cluster, *names, alone=True)
 
 
-def stop_in_order(cluster: Cluster, names: Sequence[str]) -> None:
-    """Stop some containers: the nodes' own, then those beside them, then their networks."""
+def stop_in_order(cluster: Cluster, names: Collection[str], grace: int = 0) -> None:
+    """Stop some containers: the nodes' own, then those beside them, then their networks.
+
+    Each is killed after ``grace`` seconds, by default those of its definition.
+    """
     topology = cluster.topology
     first, last = {*names} & {*topology.nodes}, {*names} & {*topology.holders}
     for group in filter(None, (first, {*names} - first - last, last)):
-        engine.containers.stop(*map(topology.container, group))
+        engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
 def settle(cluster: Cluster) -> None:

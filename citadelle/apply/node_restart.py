@@ -125,6 +125,10 @@ def _renew(
     if action.kind is Kind.REPLACE:
         if tell:
             disks.move(roll.cluster, action.target, tell)
+        if holders := {*names} & {*action.containers} & {*topology.holders}:
+            # Compose on Docker kills the holder first. Without a network, etcd's leader cannot
+            # hand over, and the primary may demote itself during the election.
+            lifecycle.stop_in_order(roll.cluster, {*names} - holders, STOP_SECONDS)
         lifecycle.start_alone(roll.cluster, names)
         after = started()
     # Restarting a holder would take the network from those that live in it.

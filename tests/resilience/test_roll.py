@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
 
-from citadelle.apply import readiness
+from citadelle.apply import etcd_leader, lifecycle, readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
+from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import status
@@ -145,6 +148,46 @@ def test_one_machine(settled: Cluster) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
     touched = {name for name in RESTARTED if after[name] != before[name]}
     assert touched == set(settled.topology.services(node)) & set(RESTARTED)
+
+
+@pytest.mark.parametrize("kind", ["etcd", "pg"])
+def test_replaced_server_stops_before_its_network(settled: Cluster, kind: str) -> None:
+    """As with new images. Cut off first, etcd's leader cannot hand over: the primary may demote."""
+    replica = next(m.name for m in members(settled) if m.role == "replica")
+    node = ETCD[0] if kind == "etcd" else replica
+    holder = f"{node}-net"
+    outdate(settled, node)
+    if kind == "etcd":
+        etcd_leader.lead(settled, node)
+    old = containers.inspected(settled)
+
+    def ended(name: str) -> tuple[float, str]:
+        code = engine.cli.docker("wait", old[name].id, seconds=HEALTH_SECONDS).strip()
+        return time.monotonic(), code
+
+    with ThreadPoolExecutor() as pool:
+        exits = pool.map(ended, (node, holder))
+        done = roll(settled, "--pending")
+    assert done.returncode == 0, done.stdout + done.stderr
+    (stopped, code), (cut, _) = exits
+
+    assert stopped < cut
+    assert code == "0"
+    assert containers.inspected(settled)[holder].id != old[holder].id
+
+
+def outdate(arena: Cluster, node: str) -> None:
+    """Have a node's network run with a definition that is no longer the wanted one."""
+    definition = containers.inspected(arena)[f"{node}-net"].labels["definition"]
+    lifecycle.stop_in_order(arena, arena.topology.services(node), lifecycle.STOP_SECONDS)
+    path = arena.home.build / "compose.yaml"
+    path.write_text(path.read_text().replace(definition, "former"))
+    try:
+        lifecycle.start_alone(arena, arena.topology.services(node))
+    finally:
+        compose.write(arena)
+    readiness.wait_settled(arena)
+    readiness.wait_healthy(arena)
 
 
 def members(arena: Cluster) -> list[Member]:

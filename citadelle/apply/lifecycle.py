@@ -304,7 +304,7 @@ def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
         compose.up(cluster, *names, alone=True)
 
 
-def stop_in_order(cluster: Cluster, names: Collection[str], grace: int = 0) -> None:
+def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> None:
     """Stop some containers: the nodes' own, then those beside them, then their networks.
 
     Each is killed after ``grace`` seconds, by default those of its definition.

@@ -125,10 +125,8 @@ def _renew(
     if action.kind is Kind.REPLACE:
         if tell:
             disks.move(roll.cluster, action.target, tell)
-        if holders := {*names} & {*action.containers} & {*topology.holders}:
-            # Compose on Docker kills the holder first. Without a network, etcd's leader cannot
-            # hand over, and the primary may demote itself during the election.
-            lifecycle.stop_in_order(roll.cluster, {*names} - holders, STOP_SECONDS)
+        if {*names} & {*action.containers} & {*topology.holders}:
+            _stop_joined(roll.cluster, names)
         lifecycle.start_alone(roll.cluster, names)
         after = started()
     # Restarting a holder would take the network from those that live in it.
@@ -136,6 +134,17 @@ def _renew(
     rows = zip(names, containers, before, after, strict=True)
     if left := [container for name, container, was, now in rows if name in wanted and was == now]:
         engine.containers.restart(*left, grace=STOP_SECONDS)
+
+
+def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
+    """Stop those that exist and live in a holder's network: Compose on Docker kills it first.
+
+    Without a network, etcd's leader cannot hand over, and the primary may demote itself during the
+    election.
+    """
+    own = {cluster.topology.container(name): name for name in names}
+    joined = [own[one.name] for one in engine.containers.find(*own) if one.joined]
+    lifecycle.stop_in_order(cluster, joined, STOP_SECONDS)
 
 
 def primary(roll: Roll, node: str) -> None:

@@ -150,44 +150,46 @@ def test_one_machine(settled: Cluster) -> None:
     assert touched == set(settled.topology.services(node)) & set(RESTARTED)
 
 
-@pytest.mark.parametrize("kind", ["etcd", "pg"])
-def test_replaced_server_stops_before_its_network(settled: Cluster, kind: str) -> None:
-    """As with new images. Cut off first, etcd's leader cannot hand over: the primary may demote."""
+@pytest.fixture(params=["etcd", "pg"])
+def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
+    """The etcd leader, then a replica, in a network whose definition is not the wanted one."""
     replica = next(m.name for m in members(settled) if m.role == "replica")
-    node = ETCD[0] if kind == "etcd" else replica
-    holder = f"{node}-net"
-    outdate(settled, node)
-    if kind == "etcd":
-        etcd_leader.lead(settled, node)
-    old = containers.inspected(settled)
+    node = ETCD[0] if request.param == "etcd" else replica
+    services, path = settled.topology.services(node), settled.home.build / "compose.yaml"
+    definition = containers.inspected(settled)[f"{node}-net"].labels["definition"]
+    try:
+        lifecycle.stop_in_order(settled, services, lifecycle.STOP_SECONDS)
+        path.write_text(path.read_text().replace(definition, "former"))
+        lifecycle.start_alone(settled, services)
+        compose.write(settled)
+        readiness.wait_healthy(settled)
+        if node in ETCD:
+            etcd_leader.lead(settled, node)
+        yield node
+    finally:
+        compose.write(settled)
+        lifecycle.start_alone(settled, services)
+
+
+def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: str) -> None:
+    """As with new images. Cut off first, etcd's leader cannot hand over: the primary may demote."""
+    holder, old = f"{outdated}-net", containers.inspected(settled)
 
     def ended(name: str) -> tuple[float, str]:
-        code = engine.cli.docker("wait", old[name].id, seconds=HEALTH_SECONDS).strip()
+        code = engine.cli.docker("wait", old[name].id, seconds=ROLL_SECONDS).strip()
         return time.monotonic(), code
 
     with ThreadPoolExecutor() as pool:
-        exits = pool.map(ended, (node, holder))
+        exits = pool.map(ended, (outdated, holder))
         done = roll(settled, "--pending")
-    assert done.returncode == 0, done.stdout + done.stderr
+        # What was not replaced would be waited for.
+        left = engine.containers.find(*(old[name].id for name in (outdated, holder)))
+        engine.containers.stop(*(one.name for one in left))
     (stopped, code), (cut, _) = exits
 
+    assert (done.returncode, left) == (0, []), done.stdout + done.stderr
     assert stopped < cut
     assert code == "0"
-    assert containers.inspected(settled)[holder].id != old[holder].id
-
-
-def outdate(arena: Cluster, node: str) -> None:
-    """Have a node's network run with a definition that is no longer the wanted one."""
-    definition = containers.inspected(arena)[f"{node}-net"].labels["definition"]
-    lifecycle.stop_in_order(arena, arena.topology.services(node), lifecycle.STOP_SECONDS)
-    path = arena.home.build / "compose.yaml"
-    path.write_text(path.read_text().replace(definition, "former"))
-    try:
-        lifecycle.start_alone(arena, arena.topology.services(node))
-    finally:
-        compose.write(arena)
-    readiness.wait_settled(arena)
-    readiness.wait_healthy(arena)
 
 
 def members(arena: Cluster) -> list[Member]:

@@ -78,6 +78,8 @@ def moved(arena, loops):
         assert "d'autres données (paie.xls)" in refused(arena, "up")
         (loops[1].path / "paie.xls").unlink()
         assert not json.loads(succeed(arena, "plan", "--json"))["outage"]
+        succeed(arena, "roll", "--node", "etcd3")  # a forced restart moves its disk too
+        assert (loops[2].path / arena.name / "data-etcd3").is_dir()
         succeed(arena, "up")
         yield Cluster.load(arena.home), node
     finally:

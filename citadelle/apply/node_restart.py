@@ -142,7 +142,7 @@ def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
     Without a network, etcd's leader cannot hand over, and the primary may demote itself during the
     election.
     """
-    own = {cluster.topology.container(name): name for name in names}
+    own: dict[str, str] = {cluster.topology.container(name): name for name in names}
     joined = [own[one.name] for one in engine.containers.find(*own) if one.joined]
     lifecycle.stop_in_order(cluster, joined, STOP_SECONDS)
 

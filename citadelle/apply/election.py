@@ -22,8 +22,6 @@ from citadelle.model.topology import Topology
 from citadelle.observe.diagnosis import NOBODY
 
 STALLED_SECONDS, ANSWER_SECONDS = 180, 10
-# As in docker/backup/timelines.py.
-MOST_SKIPPED = 1000
 # Without a primary, replay ends by waiting for more WAL.
 REPLAY = """
 SELECT pg_last_wal_replay_lsn() - '0/0', wait_event = 'RecoveryRetrieveRetryInterval'
@@ -113,13 +111,12 @@ def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Positio
     return {node: end for node, end in found.items() if end.timeline not in strays} or found
 
 
-def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> int:
-    """Return the number above which the next promotion goes (docker/overrides/promotion.py)."""
+def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
+    """Record the number above which the next promotion goes (docker/overrides/promotion.py)."""
     keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
     name = f"timelines/{keys.texts.get('initialize')}"
     taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
     dcs.put(cluster, name, json.dumps({"timeline": taken + margin}))
-    return taken + margin
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:

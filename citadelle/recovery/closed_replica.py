@@ -5,14 +5,14 @@ It restarted during a transaction of many savepoints, whose end its lost primary
 
 from __future__ import annotations
 
+import json
 import re
 import time
 
 from citadelle.apply import election
 from citadelle.apply.election import ANSWER_SECONDS, STALLED_SECONDS, Position
-from citadelle.apply.volumes import PGDATA
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_advancing, wait_until
+from citadelle.base.progress import wait_advancing
 from citadelle.clients import dcs, engine, postgres
 from citadelle.model.cluster import Cluster
 from citadelle.recovery import stopped_replica
@@ -21,10 +21,8 @@ ADVICE = "Voir « invoke logs » ; personne n'a été promu."
 # At one segment for so long, replay has ended.
 STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
-# As docker/overrides/promotion.py; PostgreSQL itself refuses data that are not consistent.
-PROMOTE = f"""
-for number in $(seq "$1" "$2"); do touch "{PGDATA}/pg_wal/$(printf %08X "$number").history"; done
-pg_ctl promote --no-wait --pgdata={PGDATA}"""
+# Read by docker/overrides/promotion.py.
+CLOSED = "/run/patroni/promote-closed"
 
 
 def is_closed(cluster: Cluster, node: str) -> bool:
@@ -62,11 +60,11 @@ def position(cluster: Cluster, node: str) -> Position:
 
 
 def promote(cluster: Cluster, node: str) -> None:
-    """Promote it if it is closed; its Patroni then takes the lock, which must be free."""
-    if not is_closed(cluster, node):
-        return
-    lease = cluster.settings.patroni_ttl + STALLED_SECONDS
-    wait_until(lambda: dcs.read(cluster).texts.get("leader"), "Fin du bail", lease, ADVICE)
-    own = stopped_replica.read(cluster, node)[0]
-    numbers = (own + 1, min(election.skip_timelines(cluster), own + election.MOST_SKIPPED))
-    engine.execute(cluster.topology.container(node), "sh", "-ec", PROMOTE, "sh", *map(str, numbers))
+    """If it is closed, have its Patroni promote it once the lock is free.
+
+    Not by pg_ctl: Patroni demotes a server that opens as a primary in the middle of its cycle.
+    """
+    if is_closed(cluster, node):
+        # Patroni's API refuses this order for a candidate that reports no position.
+        dcs.put(cluster, "failover", json.dumps({"member": node}))
+        engine.execute(cluster.topology.container(node), "touch", CLOSED)

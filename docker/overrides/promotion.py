@@ -19,6 +19,8 @@ from overrides import override, require
 NOSYNC = Path("/run/patroni/nosync")
 # Touched by `invoke machines.drain`: a remote standby may be synchronous, after any other.
 SYNC = Path("/run/patroni/sync")
+# Touched by `invoke failover` and `dr.promote`: replay has ended, and no session will ever open.
+CLOSED = Path("/run/patroni/promote-closed")
 
 
 def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
@@ -46,6 +48,15 @@ def _start_on_own_timeline(server: Postgresql, *more: object, **named: object) -
     return _start(server, *more, **named)
 
 
+def _healthiest_or_closed(loop: Ha) -> bool:
+    """Let the candidate of a manual failover take the lock while PostgreSQL is still starting."""
+    server, order = loop.state_handler, loop.cluster.failover
+    if CLOSED.exists() and server.is_starting() and order and order.candidate == server.name:
+        CLOSED.unlink()
+        return True
+    return bool(_healthiest(loop))
+
+
 def _tags_of_now(loop: Ha) -> dict[str, Any]:
     tags = _tags(loop)
     if SYNC.exists() and not tags.get("nosync"):
@@ -53,9 +64,10 @@ def _tags_of_now(loop: Ha) -> dict[str, Any]:
     return {**tags, **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
 
 
-require(Ha, "state_handler", "dcs")
-require(Postgresql, "wal_dir")
+require(Ha, "state_handler", "dcs", "cluster")
+require(Postgresql, "wal_dir", "is_starting", "name")
 _prepare = override(Ha, "process_sync_replication_prepromote", "", _skip_taken)
+_healthiest = override(Ha, "is_healthiest_node", "", _healthiest_or_closed)
 _tags = override(Ha, "get_effective_tags", "", _tags_of_now)
 _start = override(
     Postgresql, "start", "timeout task block_callbacks role after_start", _start_on_own_timeline

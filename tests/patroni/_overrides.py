@@ -87,6 +87,24 @@ def case_logical_consumers_wait_for_the_synchronous_standbys():
         assert found == slots
 
 
+def case_starting_node_takes_the_lock_only_as_a_closed_candidate():
+    """A restored node is a candidate while it still replays; a flag serves one order."""
+    loop = MagicMock(_released_leader_key_timestamp=0, is_paused=lambda: False)
+    loop.dcs.ttl, loop.state_handler.name = 20, "pg3"
+
+    def takes(candidate):
+        loop.cluster.failover = candidate and MagicMock(candidate=candidate)
+        return Ha.is_healthiest_node(loop)
+
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        patch("overrides.promotion.CLOSED", Path(folder, "closed")) as flag,
+    ):
+        assert not takes("pg3")
+        flag.touch()
+        assert [takes(name) for name in (None, "pg2", "pg3", "pg3")] == [False, False, True, False]
+
+
 def _dcs(keys, **more):
     """Return a client of the real etcd, as patronictl's, that reads these keys instead."""
     own = {name: NODE[name] for name in ("name", "scope", "namespace")}

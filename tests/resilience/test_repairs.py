@@ -12,6 +12,7 @@ from citadelle.clients import dcs, engine, etcd
 from citadelle.prove.chaos import containers, processes
 from citadelle.prove.chaos.catalogue import named
 from citadelle.prove.mixed import verdict
+from citadelle.recovery import closed_replica
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -99,6 +100,34 @@ def test_forced_promotion(scene):
     until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
     assert volumes.within(scene.cluster, scene.primary, digest) == before
     assert "seule copie" in scene.task("node.rebuild", scene.primary, "--yes")
+    scene.wait_healthy()
+    if scene.status()["leader"] == scene.remote:
+        scene.task("switchover")
+
+
+def test_forced_promotion_of_a_closed_replica(scene):
+    """Patroni has stopped waiting for it to open, and would demote a primary without the lock."""
+    replicas = (scene.standby, scene.remote)
+    with scene.savepoints():
+        scene.sql(scene.primary, "CHECKPOINT")
+        assert verdict.replication(scene.cluster) == []
+        for node in replicas:
+            scene.sql(node, "CHECKPOINT")
+        alone(scene)
+        backups.flush(scene.cluster)
+        containers.kill(scene, scene.primary)
+    since = datetime.now(UTC)
+    engine.cli.docker("start", *map(scene.container, replicas))
+    until(lambda: all("Still starting up" in scene.log(n, since) for n in replicas), "Réplicas")
+    assert all(closed_replica.is_closed(scene.cluster, node) for node in replicas)
+
+    scene.task("failover", "--confirm", scene.task("failover", "--plan").split('"')[1])
+
+    assert scene.rows() == [1, 2]
+    assert not any("Demoting self" in scene.log(node, since) for node in replicas)
+    containers.revive(scene)
+    until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
+    scene.task("node.rebuild", scene.primary, "--yes")
     scene.wait_healthy()
     if scene.status()["leader"] == scene.remote:
         scene.task("switchover")

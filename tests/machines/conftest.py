@@ -60,13 +60,14 @@ def prepared(lab: Laboratory) -> Cluster:
 
 
 def _hang_up(host: Server, up: subprocess.Popen[str]) -> None:
-    """End a machine's connection while Compose works by it: an idle one is just opened again."""
+    """End a machine's connection while Compose works by it, and refuse the next ones."""
     networks = ("docker", "network", "ls", "--quiet", "--filter=label=fr.citadelle.cluster")
 
     def missing() -> str | None:
         return None if up.poll() is not None or host.run(*networks).stdout else "aucun réseau"
 
     wait_until(missing, f"Compose sur {host.name}", BACK_SECONDS, poll=0.1)
+    host.sh("systemctl stop ssh")
     host.run("pkill", "--full", f"^sshd-session: {ACCOUNT}")
 
 
@@ -85,6 +86,7 @@ def cluster(lab: Laboratory, prepared: Cluster) -> Cluster:
                 _hang_up(lab.hosts["srv3"], first)
         first.wait(UP_SECONDS)
     print(said)
+    lab.hosts["srv3"].sh("systemctl start ssh")
     assert first.returncode == 2, said
 
     invoke(prepared, "up")

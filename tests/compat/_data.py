@@ -1,10 +1,13 @@
 """What an application wrote before the upgrade, and how it is found again."""
 
+import re
+
 from dotenv import dotenv_values
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.env_file import SECRETS
+from citadelle.model.variables import Secret
 
 WRITE = "CREATE TABLE patients AS SELECT n, 'é' || n AS nom FROM generate_series(1, 50000) AS n"
 READ = "SELECT count(*), md5(string_agg(nom, ',' ORDER BY n)) FROM patients"
@@ -16,6 +19,12 @@ def sql(home, query, service="pooled", **account):
     with connect.connection(cluster, service) as connection:
         cursor = connection.execute(query)
         return cursor.fetchone() if cursor.description else None
+
+
+def account(checkout, role, database="DPI-Prod"):
+    """Return one of a declared database, with a password that this checkout gave."""
+    password = re.search(r"seule fois : (\w+)", checkout.invoke("db.password", role))[1]
+    return {"app_database": database, "app_user": role, "app_password": Secret(password)}
 
 
 def secrets(home):

@@ -25,7 +25,7 @@ class Checkout:
     home: Home
 
     def invoke(self, *task, stdin="", code=0):
-        """Run a task as the operator does; return what it printed, on one line."""
+        """Run a task as the operator does; return its output or its error, on one line."""
         done = subprocess.run(
             [self.path / "bootstrap", "invoke", *task],
             env=environment(self.home),
@@ -38,7 +38,7 @@ class Checkout:
         print(done.stdout, done.stderr)
         assert done.returncode == code, done.stdout + done.stderr
         assert "Traceback" not in done.stderr
-        return " ".join(done.stdout.split())
+        return " ".join((done.stderr if code == 2 else done.stdout).split())
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 from types import SimpleNamespace
 
 import pytest
@@ -11,9 +10,8 @@ from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model import places
 from citadelle.model.cluster import Cluster
-from citadelle.model.variables import Secret
 from citadelle.prove import sandbox
-from tests.compat._data import READ, WRITE, secrets, sql
+from tests.compat._data import READ, WRITE, account, secrets, sql
 from tests.probes.slots import consuming
 from tests.site import _loops
 
@@ -48,12 +46,6 @@ def described(described, disk):
     home.databases.write_text(FILE)
     home.machines.write_text(places.fill(home.machines.read_text(), {"pg1": disks}))
     return described
-
-
-def account(release, role):
-    """Return one of the declared database, with a password that the release gave."""
-    password = re.search(r"seule fois : (\w+)", release.invoke("db.password", role))[1]
-    return {"app_database": "DPI-Prod", "app_user": role, "app_password": Secret(password)}
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,108 @@
+"""From release 1.1.0, with its keys of databases.yml, its timeline markers and a db.dump."""
+
+import json
+import subprocess
+from types import SimpleNamespace
+
+import psycopg
+import pytest
+
+from citadelle.base.workspace import ROOT, version
+from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+
+RELEASE, VERSION = "c0089a3", "1.1.0"
+NOT_PRODUCT = ("tests", "docs", ".ci", "*.md")
+FILE = """
+databases:
+  DPI-Prod:
+    owner: dpi
+    lc_collate: fr_FR.UTF-8
+    session_state: avertissement
+roles:
+  portail:
+    databases: {DPI-Prod: connect}
+    settings: {work_mem: 7MB}
+"""
+ACTS = "CREATE TABLE actes AS SELECT unnest('{Zoé,élan,abri}'::text[]) AS nom"
+SORTED = "SELECT string_agg(nom, ' ' ORDER BY nom) FROM actes"
+
+pytestmark = pytest.mark.disruptive
+
+
+@pytest.fixture(scope="module")
+def described(described):
+    """Before the release's first `up`."""
+    described.home.databases.write_text(FILE)
+    return described
+
+
+@pytest.fixture(scope="module")
+def before(old, new, tmp_path_factory):
+    """What the release stored, on two timelines; the cluster is then upgraded."""
+    home, dump = old.home, tmp_path_factory.mktemp("dump") / "dpi.sql.gz"
+    owner, guest = account(old, "dpi"), account(old, "portail")
+    sql(home, ACTS, **owner)
+    old.invoke("db.dump", "DPI-Prod", f"--to={dump}")
+    old.invoke("backup", "switchover")
+    sql(home, WRITE)
+    found = SimpleNamespace(owner=owner, guest=guest, dump=dump, secrets=secrets(home))
+    found.rows, found.moment = sql(home, READ), now(home)
+    found.said = new.invoke("certs", "up")
+    return found
+
+
+def test_another_product_has_another_number():
+    """Tools compare numbers alone before they change a cluster."""
+    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
+    changed = subprocess.check_output(
+        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
+    )
+
+    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
+
+
+def test_no_outage_and_nothing_left(new, before):
+    """From the applied state that the release left in etcd."""
+    assert "Coupure du service" not in before.said
+    assert json.loads(new.invoke("plan", "--json"))["actions"] == []
+    assert (new.home.databases.read_text(), secrets(new.home)) == (FILE, before.secrets)
+
+
+@pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
+def test_declared_keys_hold(new, before, service):
+    """The libc collation, a role's setting, and a profile that gives no table."""
+    provider = "SELECT datlocprovider, datcollate FROM pg_database WHERE datname = 'DPI-Prod'"
+
+    assert sql(new.home, provider, service, **before.owner) == ("c", "fr_FR.UTF-8")
+    assert sql(new.home, SORTED, service, **before.owner) == ("abri élan Zoé",)
+    assert sql(new.home, "SHOW work_mem", service, **before.guest) == ("7MB",)
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        sql(new.home, "SELECT FROM public.actes", service, **before.guest)
+
+
+def test_session_state_is_still_allowed(new, before):
+    """In this database alone."""
+    state = "LISTEN lits"
+
+    assert sql(new.home, state, **before.owner) is None
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="app_session"):
+        sql(new.home, state)
+
+
+def test_old_backup_restores_across_timelines(new, before):
+    """The table was written after the release's switchover."""
+    assert restore_table(new, before.moment) == before.rows
+    assert json.loads(new.invoke("status", "--json"))["backups"]["stray_timelines"] == []
+
+
+def test_old_dump_loads(new, before):
+    """With its collation."""
+    new.invoke("db.load", str(before.dump), "--base=copie", "--owner=copie", "--yes")
+
+    assert sql(new.home, SORTED, **account(new, "copie", "copie")) == ("abri élan Zoé",)
+
+
+@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
+def test_release_refuses_the_upgraded_cluster(old, before):
+    """Even by force."""
+    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

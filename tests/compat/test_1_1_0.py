@@ -1,4 +1,4 @@
-"""From release 1.1.0, with its keys of databases.yml, its timeline markers and a db.dump."""
+"""From release 1.1.0: its keys of databases.yml, a backup before a switchover, a db.dump."""
 
 import json
 import subprocess
@@ -25,6 +25,7 @@ roles:
 """
 ACTS = "CREATE TABLE actes AS SELECT unnest('{Zoé,élan,abri}'::text[]) AS nom"
 SORTED = "SELECT string_agg(nom, ' ' ORDER BY nom) FROM actes"
+LOCALE = "SELECT datlocprovider, datcollate FROM pg_database WHERE datname = current_database()"
 
 pytestmark = pytest.mark.disruptive
 
@@ -42,7 +43,7 @@ def before(old, new, tmp_path_factory):
     home, dump = old.home, tmp_path_factory.mktemp("dump") / "dpi.sql.gz"
     owner, guest = account(old, "dpi"), account(old, "portail")
     sql(home, ACTS, **owner)
-    old.invoke("db.dump", "DPI-Prod", f"--to={dump}")
+    old.invoke("db.dump", "DPI-Prod", "--create", f"--to={dump}")
     old.invoke("backup", "switchover")
     sql(home, WRITE)
     found = SimpleNamespace(owner=owner, guest=guest, dump=dump, secrets=secrets(home))
@@ -51,7 +52,7 @@ def before(old, new, tmp_path_factory):
     return found
 
 
-def test_another_product_has_another_number():
+def test_changed_product_has_a_new_version():
     """Tools compare numbers alone before they change a cluster."""
     paths = [f":(exclude){path}" for path in NOT_PRODUCT]
     changed = subprocess.check_output(
@@ -71,9 +72,7 @@ def test_no_outage_and_nothing_left(new, before):
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_declared_keys_hold(new, before, service):
     """The libc collation, a role's setting, and a profile that gives no table."""
-    provider = "SELECT datlocprovider, datcollate FROM pg_database WHERE datname = 'DPI-Prod'"
-
-    assert sql(new.home, provider, service, **before.owner) == ("c", "fr_FR.UTF-8")
+    assert sql(new.home, LOCALE, service, **before.owner) == ("c", "fr_FR.UTF-8")
     assert sql(new.home, SORTED, service, **before.owner) == ("abri élan Zoé",)
     assert sql(new.home, "SHOW work_mem", service, **before.guest) == ("7MB",)
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
@@ -98,8 +97,10 @@ def test_old_backup_restores_across_timelines(new, before):
 def test_old_dump_loads(new, before):
     """With its collation."""
     new.invoke("db.load", str(before.dump), "--base=copie", "--owner=copie", "--yes")
+    owner = account(new, "copie", "copie")
 
-    assert sql(new.home, SORTED, **account(new, "copie", "copie")) == ("abri élan Zoé",)
+    assert sql(new.home, SORTED, **owner) == ("abri élan Zoé",)
+    assert sql(new.home, LOCALE, **owner) == ("c", "fr_FR.UTF-8")
 
 
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")

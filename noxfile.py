@@ -199,4 +199,4 @@ def lifecycle(session: nox.Session) -> None:
 @nox.session(default=False)
 def verify(session: nox.Session) -> None:
     """Le cœur de tout ; « -- --ci » : aussi restauration, PRA, bundle ; « -- --complet » : tout."""
-    _python(session, "citadelle.prove.verify", *session.posargs)
+    _python(session, "citadelle.lab.verify.runner", *session.posargs)

@@ -1,7 +1,7 @@
 # One stage per role. Built by `invoke build`, which passes:
 #   BASE      the base image (Debian 13), see citadelle/deploy/debian.py
 #   EDITION   when `invoke update` last took Debian's packages anew
-#   UID_*     the account of each role, from citadelle/model/topology.py
+#   UID_*     the account of each role, from citadelle/model/topology/__init__.py
 #   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
 #   PG_MAJOR  the major version of the cluster's data
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
@@ -153,7 +153,7 @@ RUN python3 -m venv /opt/patroni \
 
 # A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
 # its own, ten times the size.
-FROM forky AS announce
+FROM forky AS extension
 ARG PG_MAJOR
 RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev && cd /tmp \
  && for major in 17 ${PG_MAJOR}; do \
@@ -161,8 +161,8 @@ RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev &&
       && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
-COPY announce/*.c announce/*.h /tmp/
-COPY preload/read_hook.c /tmp/preload/
+COPY extension/*.c extension/*.h /tmp/
+COPY extension/preload/read_hook.c /tmp/preload/
 RUN for major in 17 ${PG_MAJOR}; do \
       place=/tmp/lib/${major}/lib && mkdir -p $place \
       && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \
@@ -202,7 +202,7 @@ RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
            [ ${PG_MAJOR} = 17 ] || apt-get install -y -t forky postgresql-${PG_MAJOR}-$name || exit; \
          done \
       && rm -rf /var/lib/apt/lists/*; }
-# The libc locales that databases from other servers have (citadelle/model/locales.py). After all
+# The libc locales that databases from other servers have (citadelle/model/parsing/locales.py). After all
 # that may bring another libc.
 RUN for locale in $(printf '%s.UTF-8 ' fr_FR fr_BE fr_CA fr_CH fr_LU en_US en_GB) \
       fr_FR.ISO-8859-1 fr_FR.ISO-8859-15 fr_FR.CP1252 en_US.ISO-8859-1 en_US.ISO-8859-15 en_US.CP1252; do \
@@ -217,15 +217,15 @@ RUN useradd -r -u ${UID_BACKUP} -g postgres -d /var/lib/pgbackrest pgbackrest \
 FROM postgresql AS pg
 ARG PG_MAJOR
 COPY --from=patroni /opt/patroni /opt/patroni
-COPY --from=announce /tmp/lib /usr/lib/postgresql
+COPY --from=extension /tmp/lib /usr/lib/postgresql
 # Whoever starts postgres starts ours, which becomes Debian's.
 COPY postgres /usr/local/lib/citadelle/postgres
 RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
       dpkg-divert --local --rename --divert $program.distrib --add $program \
       && install -m 0755 /usr/local/lib/citadelle/postgres/launch.py $program || exit; \
     done
-COPY succession /usr/local/lib/citadelle/succession
-COPY succession/start /usr/local/bin/start
+COPY failover /usr/local/lib/citadelle/failover
+COPY failover/start /usr/local/bin/start
 COPY monitor /usr/local/lib/citadelle/monitor
 COPY backup /usr/local/lib/citadelle/backup
 COPY overrides /usr/local/lib/citadelle/overrides

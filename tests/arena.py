@@ -7,12 +7,12 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from citadelle.apply import lifecycle, readiness
+from citadelle.apply import bootstrap, readiness
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove import sandbox
 
 
 def _wait_steady(cluster):
@@ -44,7 +44,7 @@ def raised(
         return
     cluster = sandbox.prepare(purpose, places, **variables)
     try:
-        lifecycle.up(cluster)
+        bootstrap.up(cluster)
         yield cluster
     finally:
         sandbox.remove(cluster.home)

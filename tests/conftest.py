@@ -20,8 +20,9 @@ from citadelle.base.workspace import home as current_home
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
-from citadelle.model import env_file, passwords
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file
+from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
 
 

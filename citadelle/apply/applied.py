@@ -21,7 +21,7 @@ from typing import Any
 from packaging.version import InvalidVersion, Version
 
 from citadelle import pki
-from citadelle.apply.actions import Change
+from citadelle.apply.plan.actions import Change
 from citadelle.base import files, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
@@ -29,11 +29,11 @@ from citadelle.clients import etcd, etcd_users
 from citadelle.clients.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
-from citadelle.model import env_file
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file
+from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, MAJOR
-from citadelle.model.variables import Secret
-from citadelle.observe import major
+from citadelle.observe.operations import upgrade_state
 from citadelle.pki.site import folder
 
 # Outside Patroni's prefix: only root reads or writes it.
@@ -226,7 +226,11 @@ def refuse_older(cluster: Cluster) -> None:
     if etcd_users.refuses_root(cluster):
         raise CitadelleError(f"etcd refuse ETCD_ROOT_PASSWORD de .env. {advice}")
     version = Patroni(cluster).major()
-    if version and version != cluster.settings.pg_major and major.load(cluster.home) is None:
+    if (
+        version
+        and version != cluster.settings.pg_major
+        and upgrade_state.load(cluster.home) is None
+    ):
         raise CitadelleError(
             f"{MAJOR} = {cluster.settings.pg_major}, et PostgreSQL {version} sert. {advice}"
         )

@@ -9,15 +9,15 @@ import inspect
 import json
 from collections.abc import Mapping
 
-from citadelle.apply.planning import Plan
+from citadelle.apply.plan.planner import Plan
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, ldap_probe
 from citadelle.clients.confined import Confined
 from citadelle.clients.ldap_probe import Call
 from citadelle.deploy import delivery
-from citadelle.model import directory, names
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import directory, dns_names
 
 NOBODY = 65534
 # For a relay that has just started.
@@ -59,7 +59,7 @@ def check(cluster: Cluster, found: Plan) -> None:
         for machine, image in running.items()
     }
     # No image yet. A workstation need not reach what its servers do: `confirm` will tell.
-    if not (running or topology.several or (servers and names.is_name(asked.address))):
+    if not (running or topology.several or (servers and dns_names.is_name(asked.address))):
         problems[""] = ldap_probe.problem(asked)
     for where, problem in problems.items():
         if problem:

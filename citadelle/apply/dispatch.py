@@ -4,19 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from citadelle.apply import (
-    lifecycle,
-    node_maintenance,
-    node_restart,
-    planning,
-    readiness,
-    reload,
-    removal,
-    rollout,
-    switchover,
-)
-from citadelle.apply.actions import Action, Kind
-from citadelle.apply.node_restart import Roll
+from citadelle.apply import bootstrap, readiness, reload, teardown
+from citadelle.apply.maintenance import node_maintenance
+from citadelle.apply.nodes import node_restart
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import planner, rollout
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
@@ -38,7 +32,7 @@ def perform(
     # Prometheus learns the certificates' new ends last: else a failed renewal would not alert.
     for last in (False, True):
         deliver(deliveries & watch if last else deliveries - watch)
-        batches = planning.batches([one for one in rest if (one.target in watch) is last])
+        batches = planner.batches([one for one in rest if (one.target in watch) is last])
         for done, batch in enumerate(batches):
             try:
                 act(roll, batch)
@@ -48,7 +42,7 @@ def perform(
                 left = [one for after in batches[done + 1 :] for one in after]
                 raise CitadelleError(
                     f"{batch[0].target} : {error}\nArrêt ici ; nœuds pas touchés : "
-                    f"{planning.targets(left) or 'aucun'}. « invoke up » reprend."
+                    f"{planner.targets(left) or 'aucun'}. « invoke up » reprend."
                 ) from None
 
 
@@ -67,7 +61,7 @@ def act(roll: Roll, batch: Sequence[Action]) -> None:
     if action.kind in (*RESTARTS, *node_maintenance.KINDS):
         (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)
         return
-    with roll.steps.step(f"{planning.TITLES[action.kind]} : {planning.targets(batch)}") as tell:
+    with roll.steps.step(f"{planner.TITLES[action.kind]} : {planner.targets(batch)}") as tell:
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
         elif action.kind is Kind.SQL:
@@ -75,13 +69,13 @@ def act(roll: Roll, batch: Sequence[Action]) -> None:
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
-            lifecycle.share_configuration(cluster)
+            bootstrap.share_configuration(cluster)
             reload.wait_shared(cluster)
         elif action.kind is Kind.REMOVE:
-            removal.release_address([cluster.topology.container(action.target)])
+            teardown.release_address([cluster.topology.container(action.target)])
             engine.containers.remove(cluster.topology.container(action.target))
         else:
-            lifecycle.start_alone(cluster, action.containers)
+            bootstrap.start_alone(cluster, action.containers)
 
 
 def _restart(roll: Roll, action: Action) -> None:

@@ -9,26 +9,15 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import (
-    applied,
-    directory,
-    disks,
-    dispatch,
-    etcd_leader,
-    join,
-    lifecycle,
-    maintenance_plan,
-    plan,
-    planning,
-    readiness,
-    rollout,
-    vip,
-)
-from citadelle.apply.actions import Action, Kind
+from citadelle.apply import applied, bootstrap, directory, dispatch, readiness, vip
 from citadelle.apply.dispatch import HEALTH_SECONDS
-from citadelle.apply.node_restart import Roll
-from citadelle.apply.planning import Plan
-from citadelle.apply.rollout import PENDING, Scope
+from citadelle.apply.maintenance import maintenance_plan
+from citadelle.apply.nodes import disk_moves, etcd_leader, join
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import diff, planner, rollout
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.plan.planner import Plan
+from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.backup import backups
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
@@ -36,10 +25,11 @@ from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.databases import collations, declared, extensions
 from citadelle.deploy import compose, freshness, image_build, images, reloadable, validate
-from citadelle.deploy.disks import check as check_disks
+from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import journal, status
+from citadelle.observe import status
+from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import service
 
@@ -77,7 +67,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     """Return the plan; CitadelleError, and nothing touched, when it must not be carried out."""
     pki.require(cluster)
     if scope.node:
-        lifecycle.require_known(cluster.topology, scope.node)
+        bootstrap.require_known(cluster.topology, scope.node)
     found = _plan(cluster, scope)
     applied.refuse_unlimited(cluster, found.observed.record)
     if _in_maintenance(cluster, found):
@@ -87,7 +77,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
 
 def _in_maintenance(cluster: Cluster, found: Plan) -> bool:
     """Tell whether some nodes must stay stopped; the loss of a site comes first."""
-    return bool(found.observed.health.drained) and journal.load(cluster.home) is None
+    return bool(found.observed.health.drained) and dr_state.load(cluster.home) is None
 
 
 def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Plan:
@@ -108,7 +98,7 @@ def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Pl
     if scope.node in cluster.pgbouncer and behind:
         # It counts on them to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    return planning.with_unlogged(cluster, planning.explained(cluster, found, scope))
+    return planner.with_unlogged(cluster, planner.explained(cluster, found, scope))
 
 
 def _check_declared(cluster: Cluster, found: Plan) -> None:
@@ -121,7 +111,7 @@ def _check_declared(cluster: Cluster, found: Plan) -> None:
 
 def _plan(cluster: Cluster, scope: Scope) -> Plan:
     try:
-        found = planning.make(cluster, scope)
+        found = planner.make(cluster, scope)
     except CitadelleError:
         engine.require()
         raise
@@ -129,17 +119,17 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
         # As in the middle of a switchover: a moment later, nobody need be cut.
         with suppress(CitadelleError):
             readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
-        return planning.make(cluster, scope)
+        return planner.make(cluster, scope)
     return found
 
 
 def _begin(roll: Roll, scope: Scope, *, strays: bool) -> Plan:
     """Return the plan, once a move of disk that was cut short is finished."""
     found = prepare(roll.cluster, scope, strays=strays)
-    if not found.online and disks.resume(roll.cluster, roll.steps):
+    if not found.online and disk_moves.resume(roll.cluster, roll.steps):
         found = prepare(roll.cluster, scope, strays=strays)
     if not found.of(Kind.ADD):
-        journal.refuse(roll.cluster.home, "Changer le cluster")
+        dr_state.refuse(roll.cluster.home, "Changer le cluster")
     return found
 
 
@@ -171,7 +161,7 @@ def run(
         f"{found.observed.health.maintenance}.",
     )
     seen = status.observe(roll.cluster)
-    if planning.make(roll.cluster, scope, seen).changes:
+    if planner.make(roll.cluster, scope, seen).changes:
         raise CitadelleError(f"{seen.maintenance}. D'ici là, vos changements attendent.")
     roll.notes.append(f"{seen.maintenance}.")
     return seen
@@ -199,7 +189,7 @@ def _converge(
         _check_declared(cluster, found)
     else:
         raise CitadelleError(
-            f"Appliqué, et toujours pas en vigueur ({planning.targets(found.actions)}) : « invoke "
+            f"Appliqué, et toujours pas en vigueur ({planner.targets(found.actions)}) : « invoke "
             "plan » dit quoi, « invoke logs » pourquoi."
         )
     _in_force(found, changed)
@@ -216,7 +206,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
     """See that the cluster serves, and do what follows from its state rather than from files."""
     cluster, steps, health = roll.cluster, roll.steps, found.observed.health
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
-        roll.notes.append(f"Attendent encore : {planning.targets(left)} (« invoke up »).")
+        roll.notes.append(f"Attendent encore : {planner.targets(left)} (« invoke up »).")
     roll.notes += found.observed.lost
     if not applied.conflict(cluster, found.observed.record):
         applied.record(cluster)
@@ -227,7 +217,7 @@ def _finish(roll: Roll, found: Plan) -> Status | None:
         mixed = any(action.target in cluster.pg for action in left)
         stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
         state = pool.submit(status.observe, cluster, health)
-        tidied = pool.submit(disks.tidy, cluster)
+        tidied = pool.submit(disk_moves.tidy, cluster)
         etcd_users.ensure_auth(cluster)
         readiness.wait_entrances(cluster)
     tidied.result()
@@ -299,7 +289,7 @@ def _certificates(found: Plan) -> list[Action]:
             "certificats avec."
         )
     # Also of containers that wait to be replaced: nobody knows when they will be.
-    reloads = plan.reloads(found.desired, found.observed, replacing=False)
+    reloads = diff.reloads(found.desired, found.observed, replacing=False)
     return [
         replace(action, files=paths)
         for action in (*found.of(Kind.DELIVER), *reloads)
@@ -314,25 +304,25 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     if everything := found.of(Kind.REPLACE_ALL):
         if everything[0].changes:
             # Once compose.env is this, nothing else says that old and new cannot work together.
-            lifecycle.have_images(cluster, steps)
+            bootstrap.have_images(cluster, steps)
             files.replace(
                 cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
             )
-        steps.durations += lifecycle.up(cluster).durations
+        steps.durations += bootstrap.up(cluster).durations
         return scope
     if any(not action.containers for action in found.of(Kind.START, Kind.ADD)):
         if new := join.joining(cluster):
             join.add(cluster, new, steps)
             return replace(scope, balancers_first=True)
-        steps.durations += lifecycle.up(cluster, _serving(found)).durations
+        steps.durations += bootstrap.up(cluster, _serving(found)).durations
         return scope
     if not found.online or found.observed.edition != images.current_edition():
-        lifecycle.have_images(cluster, steps)
+        bootstrap.have_images(cluster, steps)
     _validate(roll, found)
     applied.record(cluster)
     compose.write(cluster)
     if not found.online:
-        disks.move_stopped(cluster, steps)
+        disk_moves.move_stopped(cluster, steps)
     image = images.name(cluster.topology, "pod")
     dispatch.perform(roll, found.actions, partial(dispatch.deliver_files, roll, image, None))
     return replace(scope, force=False)

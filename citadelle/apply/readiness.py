@@ -12,12 +12,7 @@ from citadelle.base.progress import wait_progressing, wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.observe import (
-    copying,
-    recovery,
-    status,
-    words,
-)
+from citadelle.observe import copying, replay_progress, status, words
 
 # Named deadlines, in seconds, for a machine of two slow cores.
 PRIMARY_SECONDS = 180
@@ -33,7 +28,7 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    marks = partial(recovery.marks, cluster.topology)
+    marks = partial(replay_progress.marks, cluster.topology)
     wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 

@@ -8,16 +8,18 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 
-from citadelle.apply import applied, deadman, desired, listeners, observed, parameters
-from citadelle.apply.actions import Action
+from citadelle.apply import applied, served_certificates
+from citadelle.apply.plan import desired, observed, parameters
+from citadelle.apply.plan.actions import Action
+from citadelle.apply.switchover import resume_timer
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import containers, delivery, reloadable
-from citadelle.model import pools
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Container, Role
+from citadelle.model.network import pools
+from citadelle.model.topology.roles import Container, Role
 
 AT_ONCE = 4
 # Patroni takes a signal between two rounds, of PATRONI_LOOP_WAIT seconds at most.
@@ -59,7 +61,7 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
         if reload := RELOADS.get(container.role):
             reload(cluster, container, action.files)
         if any(map(reloadable.is_leaf, action.files)):
-            missing = partial(listeners.outdated, cluster, container)
+            missing = partial(served_certificates.outdated, cluster, container)
             advice = f"Voir « invoke logs --node {container.name} », puis relancez."
             wait_until(missing, "Nouveau certificat", SECONDS, advice, poll=POLL_SECONDS)
         files = there[container.name]
@@ -130,7 +132,13 @@ def reconnect(cluster: Cluster) -> None:
 def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
     """Have a pooler read its files again, by its own socket: no password is needed there."""
     port = f"--port={cluster.settings.pgbouncer_port}"
-    way = ("psql", f"--host={deadman.DIRECTORY}", port, "--username=pgbouncer", "--no-password")
+    way = (
+        "psql",
+        f"--host={resume_timer.DIRECTORY}",
+        port,
+        "--username=pgbouncer",
+        "--no-password",
+    )
     order = ("--no-psqlrc", "--quiet", f"--command={word}", pgbouncer.CONSOLE)
     engine.execute(cluster.topology.container(pooler), *way, *order)
 

@@ -12,9 +12,11 @@ from functools import partial
 import httpx
 
 from citadelle import pki
-from citadelle.apply import applied, executor, pause, planning, readiness, reload
-from citadelle.apply.drain import Wait
-from citadelle.apply.node_restart import Roll
+from citadelle.apply import applied, executor, readiness, reload
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import planner
+from citadelle.apply.switchover import pause
+from citadelle.apply.switchover.drain import Wait
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
@@ -22,11 +24,12 @@ from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, delivery, images
-from citadelle.model import credentials, env
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES
-from citadelle.model.roles import Role
-from citadelle.model.variables import Secret
+from citadelle.model.parsing.variables import Secret
+from citadelle.model.topology import credentials
+from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.model.topology.roles import Role
 from citadelle.pki import overlap
 from citadelle.pki.overlap import Stage
 
@@ -63,7 +66,7 @@ def authorities(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
         overlap.finish(cluster, plane)
     # What an interruption left: no step before everybody has the last one. It may only now be
     # there: who is outside has not been given it.
-    if planning.make(cluster).actions:
+    if planner.make(cluster).actions:
         _apply(cluster, roll)
         planes = [plane for plane in planes if plane not in OUTSIDE]
     _advance(cluster, planes, roll)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from packaging.utils import canonicalize_name
 
 from citadelle.apply import executor
-from citadelle.apply.node_restart import Roll
+from citadelle.apply.nodes.node_restart import Roll
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, table
@@ -18,7 +18,7 @@ from citadelle.clients.confined import owned
 from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
 from citadelle.deploy.packages import Newer, Package
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import HERE, Machine
+from citadelle.model.topology.machine import HERE, Machine
 
 # What images hold, by their name.
 Held = Mapping[str, Sequence[Package]]

@@ -17,7 +17,7 @@ from citadelle.clients import engine, jobs, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.model.planning import BACKUP_TYPES
+from citadelle.model.parsing.schedule import BACKUP_TYPES
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 

@@ -24,8 +24,8 @@ from citadelle.clients import engine, jobs, pgbackrest
 from citadelle.clients.confined import labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, image_build, images, kept_images, render
-from citadelle.model import disks
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import disk_layout
 
 # Which export a repository was filled from.
 ORIGIN = f"{PLACE}/backup/export"
@@ -119,7 +119,7 @@ def load(source: Source, place: Path, steps: Steps) -> None:
     load_images(cluster, place, steps)
     source.prepare(steps)
     for part, volume in source.volumes.items() if source.temporary else ():
-        engine.volumes.create(volume, labels(cluster), owner=disks.owner(part))
+        engine.volumes.create(volume, labels(cluster), owner=disk_layout.owner(part))
     identity, writer = (found.folder / SIGNATURE).read_text().strip(), source.writer()
     again = writer.run("sh", "-c", UNCHANGED).strip() == identity
     if again and not source.is_empty():

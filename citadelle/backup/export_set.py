@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model.variables import Secret
+from citadelle.model.parsing.variables import Secret
 
 MANIFEST, SIGNATURE = "manifeste.jsonl", "manifeste.hmac"
 REPOSITORY, IMAGES, PARTIAL = "depot/", "images.tar", ".partiel"

@@ -13,9 +13,9 @@ from citadelle.clients import engine, jobs, programs
 from citadelle.clients.confined import Volume, labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.machines import dns
-from citadelle.model import names
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Role
+from citadelle.model.network import dns_names
+from citadelle.model.topology.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
 PROGRAM = (*programs.command("backup/mirror.py"), "fetch")
@@ -93,8 +93,10 @@ def _start(source: Source, container: str, kind: str, *arguments: str, request: 
     key = Volume(f"{cluster.name}_conf-{mirror.name}", "/etc/citadelle", read_only=True)
     server = s.backup_copies[kind][0]
     image = cluster.topology.there(images.name(cluster.topology, "pod"), source.node)
-    found = dns.addresses(s, image, server) if names.is_name(server) else [server]
-    hosts = [(host, address) for host in names.hosts(cluster.topology, mirror) for address in found]
+    found = dns.addresses(s, image, server) if dns_names.is_name(server) else [server]
+    hosts = [
+        (host, address) for host in dns_names.hosts(cluster.topology, mirror) for address in found
+    ]
     marks = labels(cluster, copy="", request=request)
     writer = replace(source.writer(key), network="bridge", hosts=hosts, labels=marks)
     writer.detach(container, *PROGRAM, *arguments)

@@ -15,7 +15,7 @@ from citadelle.clients.confined import Confined, Mount, Tmpfs, Volume
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import delivery, image_build, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import COPY, UID, Container, Role
+from citadelle.model.topology.roles import COPY, UID, Container, Role
 
 PLACE = "/var/lib/pgbackrest"
 

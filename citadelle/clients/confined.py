@@ -10,7 +10,7 @@ from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.engine import cli, hosts, podman, proxies
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Located, Machine
+from citadelle.model.topology.machine import Located, Machine
 
 # What root needs, and no more, to write files that belong to others.
 WRITE_ANY = ("CHOWN", "DAC_OVERRIDE", "FOWNER")

@@ -11,7 +11,7 @@ from typing import Any
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.etcd import Etcd, as_root, key_of, prefix, range_of
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
+from citadelle.model.topology.credentials import PATRONI_USER
 
 # Followed by a node's name: its Patroni then refuses to run (docker/overrides/etcd3.py).
 QUARANTINE = "quarantine/"

@@ -8,9 +8,9 @@ from typing import Any
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.etcd import Etcd, EtcdError, prefix, range_of
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
+from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import Topology
-from citadelle.model.variables import Secret
+from citadelle.model.topology.credentials import PATRONI_USER
 
 PATRONI_ROLE = "patroni"
 # etcd's authpb.Permission.Type: READ 0, WRITE 1, READWRITE 2.

@@ -17,7 +17,7 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh, tunnel
-from citadelle.model.located import Located
+from citadelle.model.topology.machine import Located
 
 # One answer: etcd and Patroni answer in milliseconds, or are in trouble.
 TIMEOUT_SECONDS = 3.0

@@ -13,7 +13,7 @@ from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.confined import UNLISTED, Confined, Volume, owned
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # What cannot be made again, by the first word of its name; then what a move leaves for a while.
 KEPT = ("data", "wal", "log", "archive", "backup", "drill", "copies", "copie", "bascule", "ancien")

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
-from citadelle.model.located import Located
-from citadelle.model.networks import ATTACHED
 from citadelle.model.topology import Topology
+from citadelle.model.topology.machine import Located
+from citadelle.model.topology.networks import ATTACHED
 
 LOOPBACK = {"input": 'iif "lo" accept', "output": 'oif "lo" accept'}
 HELPER_SECONDS = 60

@@ -13,7 +13,7 @@ from datetime import datetime
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import ssh
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # Held as long as its standard input is open: the end of the operator's program, or of his
 # connection, gives it back. `machines.prepare` makes the folder, for those who may drive Docker.

@@ -23,7 +23,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, tunnel
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import console_word
+from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
 # PgBouncer's pseudo-database, and what it says of a RESUME without PAUSE (src/admin.c).

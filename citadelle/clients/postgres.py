@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.clients import engine
-from citadelle.model import quoting
+from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 
 # A client asks for TLS, the server agrees (PostgreSQL manual, 53.2.10).

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # A machine beyond a bastion answers in one; with ServerAlive, one that has died is noticed in ten.
 CONNECT_SECONDS = 5

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import ssh
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # The password is sent once the terminal no longer echoes, and is in no command line.
 READY = "citadelle-sudo"

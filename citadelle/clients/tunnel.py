@@ -17,7 +17,7 @@ from functools import cache
 from pathlib import Path
 
 from citadelle.clients import relay, ssh
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # Where a Docker Engine listens, unless somebody has moved it.
 DOCKER = "/var/run/docker.sock"

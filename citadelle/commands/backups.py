@@ -20,8 +20,8 @@ from citadelle.commands.shared import (
     warn,
     write_json,
 )
-from citadelle.model.planning import BACKUP_TYPES, TYPES
-from citadelle.model.spelling import folded
+from citadelle.model.parsing.schedule import BACKUP_TYPES, TYPES
+from citadelle.model.parsing.spelling import folded
 
 if TYPE_CHECKING:
     from citadelle.backup import repository

@@ -29,7 +29,9 @@ def certs(_c: Context, detail: bool = False) -> None:
     """Émettre les certificats absents ou bientôt expirés."""
     from citadelle import pki
     from citadelle.deploy import services
-    from citadelle.model import env, env_file, rules_places
+    from citadelle.model import env
+    from citadelle.model.env import env_file
+    from citadelle.model.validation import inventory_rules
     from citadelle.observe import show
 
     with operator(), alone("certs"):
@@ -42,7 +44,7 @@ def certs(_c: Context, detail: bool = False) -> None:
         if env.needs_migration(home()):
             complete_env()
         cluster = current_cluster()
-        warn(rules_places.warned(cluster.topology))
+        warn(inventory_rules.warned(cluster.topology))
         issued = pki.ensure(cluster)
         warn(pki.ageing(cluster))
         for line in show.issued(issued, detail=detail):
@@ -60,7 +62,7 @@ def certs_renew(_c: Context) -> None:
     """
     from citadelle import pki
     from citadelle.apply import applied, executor
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import Roll
 
     with operator("la même commande reprend où elle en était"), alone("certs.renew"):
         cluster = current_cluster()

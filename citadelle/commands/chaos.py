@@ -19,7 +19,7 @@ from citadelle.commands.shared import FAULTS, confirm, current_cluster, on_one_m
 @task(name="list")
 def chaos_list(_c: Context) -> None:
     """Montrer les pannes que l'on sait provoquer."""
-    from citadelle.prove.chaos import report
+    from citadelle.lab.faults import report
 
     console.print(report.catalogue())
 
@@ -50,7 +50,7 @@ def chaos_run(  # the command's options
 
     Interrompt le service du cluster. Exemple : invoke chaos.run --fault postgres-tue --runs 5
     """
-    from citadelle.prove.chaos import command
+    from citadelle.lab.faults import command
 
     with operator():
         faults = command.chosen(fault, everything=all)
@@ -79,7 +79,7 @@ def chaos_soak(
 
     Interrompt le service du cluster. Exemple : invoke chaos.soak --minutes 60 --seed 7
     """
-    from citadelle.prove.chaos import command, soak
+    from citadelle.lab.faults import command, soak
 
     with operator():
         if minutes < 1:
@@ -100,7 +100,7 @@ def chaos_soak(
 @task(name="restore")
 def chaos_restore(_c: Context) -> None:
     """Défaire toute panne provoquée, après un arrêt brutal."""
-    from citadelle.prove.chaos import command
+    from citadelle.lab.faults import command
 
     with operator():
         if not command.restore(current_cluster()):

@@ -76,10 +76,10 @@ def start(_c: Context) -> None:
     Après un redémarrage de la machine ; rien d'autre ne change, et ce que quelqu'un a arrêté le
     reste : code 1 alors. Inutile après « invoke machines.prepare ».
     """
-    from citadelle.apply import revive
+    from citadelle.apply import restart_stopped
 
     with operator(), alone("start"):
-        if left := revive.start(current_cluster(), Steps()):
+        if left := restart_stopped.start(current_cluster(), Steps()):
             console.print(f"[red]✘[/] Arrêtés, laissés : {', '.join(left)} (« invoke up »).")
             raise Exit("", code=1)
 
@@ -96,10 +96,10 @@ def fencer(_c: Context) -> None:
 @task
 def down(_c: Context) -> None:
     """Arrêter le cluster ; les données restent."""
-    from citadelle.apply import removal
+    from citadelle.apply import teardown
 
     with operator(), alone("down"), Steps().step("Arrêt"):
-        removal.down(current_cluster())
+        teardown.down(current_cluster())
 
 
 @task(
@@ -112,8 +112,8 @@ def down(_c: Context) -> None:
 def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") -> None:
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
     from citadelle import pki
-    from citadelle.apply import removal
-    from citadelle.observe import journal, major
+    from citadelle.apply import teardown
+    from citadelle.observe.operations import dr_state, upgrade_state
 
     with operator(), alone("destroy"):
         cluster = current_cluster(namesake=True)  # it removes by authority
@@ -122,11 +122,11 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
             asked = f"Données et sauvegardes de « {name} » perdues. Tapez son nom : "
             confirm(asked, name, "Rien n'a été supprimé.")
         machines = cluster.topology.machines
-        removed = removal.destroy(name, authority, machines)
+        removed = teardown.destroy(name, authority, machines)
         if images:
-            removed += removal.remove_images(name, authority, machines)
-        journal.forget(cluster.home)
-        major.forget(cluster.home)
+            removed += teardown.remove_images(name, authority, machines)
+        dr_state.forget(cluster.home)
+        upgrade_state.forget(cluster.home)
         console.print(f"{quantity(len(removed), 'objet supprimé')}.")
 
 
@@ -139,7 +139,7 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
 )
 def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     """Montrer nœuds, rôles, retards, adresses ; code 1 si malsain."""
-    from citadelle.apply import planning
+    from citadelle.apply.plan import planner
     from citadelle.observe import status
 
     with operator():
@@ -148,7 +148,7 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             _watch(cluster)
         health = status.health(cluster)
         with ThreadPoolExecutor(1) as pool:
-            pending = pool.submit(planning.pending, cluster, health)
+            pending = pool.submit(planner.pending, cluster, health)
             seen = replace(status.observe(cluster, health), pending=pending.result())
         _print_status(seen, as_json=json)
         if seen.problems():
@@ -211,10 +211,10 @@ def _watch(cluster: Cluster) -> None:
 @task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1..."})
 def restart(_c: Context, node: str) -> None:
     """Redémarrer un nœud et attendre que le cluster soit sain."""
-    from citadelle.apply import lifecycle
+    from citadelle.apply import bootstrap
 
     with operator(), alone("restart"), Steps().step(f"Redémarrage de {node}"):
-        lifecycle.restart(current_cluster(), node)
+        bootstrap.restart(current_cluster(), node)
 
 
 @task(
@@ -226,7 +226,8 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 
     Retirez d'abord sa ligne de machines.yml. Refusé tant que quelque chose dépend de lui.
     """
-    from citadelle.apply import leave, lifecycle
+    from citadelle.apply import bootstrap
+    from citadelle.apply.nodes import leave
 
     def confirmed() -> None:
         if not yes:
@@ -235,7 +236,7 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 
     with operator(), alone("node.remove"):
         cluster = current_cluster()
-        lifecycle.report(cluster, leave.remove(cluster, node, confirmed))
+        bootstrap.report(cluster, leave.remove(cluster, node, confirmed))
 
 
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})

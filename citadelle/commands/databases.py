@@ -48,7 +48,7 @@ def db_add(  # its options
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts
-    from citadelle.model import variables
+    from citadelle.model.parsing import variables
 
     with operator("la même commande reprend où elle en était"), alone("db.add"):
         wanted = [word for words in extension or () for word in variables.listed(words)]
@@ -65,7 +65,7 @@ def db_add(  # its options
 
 def named(name: str) -> str:
     """Return a name as the file would have it; CitadelleError for one that cannot serve."""
-    from citadelle.model import catalog_file
+    from citadelle.model.catalog import catalog_file
 
     try:
         return catalog_file.name(name)
@@ -75,13 +75,14 @@ def named(name: str) -> str:
 
 def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     """Write a database into the file unless it is declared so, and create it."""
-    from citadelle.apply import executor, planning
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply import executor
+    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.plan import planner
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared, state
     from citadelle.model import catalog_edit
     from citadelle.model.catalog import FILE
-    from citadelle.model.variables import WORKLOAD_DATABASES
+    from citadelle.model.parsing.variables import WORKLOAD_DATABASES
 
     given = {key: value for key, value in keys.items() if value}
     if name in WORKLOAD_DATABASES:
@@ -98,7 +99,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
             raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
         declared.check(future.topology, leader)
         # Nobody asked for them: they might restart every node.
-        planning.refuse_pending(cluster)
+        planner.refuse_pending(cluster)
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
         raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")

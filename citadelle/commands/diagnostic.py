@@ -74,10 +74,10 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
     """
     from citadelle.base import pages
     from citadelle.deploy import containers
-    from citadelle.observe import pgbadger, trace
+    from citadelle.observe import pgbadger, trail
 
     with operator("aucun rapport n'a été écrit"):
-        start, cluster, steps = trace.since(since), current_cluster(), Steps()
+        start, cluster, steps = trail.since(since), current_cluster(), Steps()
         silent = containers.silent(cluster, cluster.pg)
         if dict(cluster.settings.pg_settings).get(THRESHOLD, "-1").startswith("-"):
             warn([NO_THRESHOLD])

@@ -12,14 +12,14 @@ from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, confirm, current_cluster, operator
 
 if TYPE_CHECKING:
-    from citadelle.clients.disks import Store
+    from citadelle.clients.disk_volumes import Store
     from citadelle.model.cluster import Cluster
 
 YES = {"yes": "Ne pas demander de confirmation."}
 
 
 def _stores(cluster: Cluster) -> list[Store]:
-    from citadelle.clients.disks import store
+    from citadelle.clients.disk_volumes import store
 
     return [store(cluster, machine) for machine in cluster.topology.machines]
 
@@ -27,15 +27,15 @@ def _stores(cluster: Cluster) -> list[Store]:
 @task(name="list", default=True)
 def disks_list(_c: Context) -> None:
     """Montrer le disque de chaque volume, et les anciennes copies."""
-    from citadelle.apply import disks
-    from citadelle.deploy import disks as described
+    from citadelle.apply.nodes import disk_moves
+    from citadelle.deploy import disk_checks
 
     with operator():
         cluster, numbers = current_cluster(), ("Mio", "Mio libres")
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
         for own in _stores(cluster):
             places = own.places()
-            for volume in (*described.movable(cluster, own.machine), *disks.formers(own)):
+            for volume in (*disk_checks.movable(cluster, own.machine), *disk_moves.formers(own)):
                 if (place := places.get(volume)) is None:
                     continue
                 there = not place or volume in own.survey(place).folders
@@ -47,17 +47,17 @@ def disks_list(_c: Context) -> None:
 @task(name="forget", help=YES)
 def disks_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les anciennes copies des volumes déplacés."""
-    from citadelle.apply import disks
+    from citadelle.apply.nodes import disk_moves
 
     with operator(), alone("disks.forget"):
         cluster = current_cluster()
-        if not (found := [name for own in _stores(cluster) for name in disks.formers(own)]):
+        if not (found := [name for own in _stores(cluster) for name in disk_moves.formers(own)]):
             console.print("Aucune ancienne copie.")
             return
         if not yes:
             asked = f"{', '.join(found)} : à supprimer. Tapez le nom du cluster : "
             confirm(asked, cluster.name, "Rien n'a été supprimé.")
-        disks.forget(cluster)
+        disk_moves.forget(cluster)
         console.print(f"Supprimé : {', '.join(found)}.")
 
 
@@ -67,7 +67,8 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
 
     Un disque neuf : le nœud repart vide. Un disque qui a déjà ses données : il les reprend.
     """
-    from citadelle.apply import disks, lifecycle
+    from citadelle.apply import bootstrap
+    from citadelle.apply.nodes import disk_moves
 
     def confirmed(lines: list[str]) -> None:
         console.print(plain("\n".join(lines)), soft_wrap=True)
@@ -76,6 +77,6 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
 
     with operator(), alone("disks.accept"):
         cluster = current_cluster()
-        lifecycle.require_known(cluster.topology, node)
-        disks.accept(cluster, node, confirmed)
+        bootstrap.require_known(cluster.topology, node)
+        disk_moves.accept(cluster, node, confirmed)
         console.print("« invoke up » le démarre.")

@@ -21,7 +21,7 @@ from citadelle.commands.shared import (
 )
 
 if TYPE_CHECKING:
-    from citadelle.recovery.promote import Ask
+    from citadelle.recovery.dr.promote import Ask
 
 YES = "Ne pas demander de confirmation."
 RESUME = "la même commande reprend où elle en était"
@@ -57,15 +57,15 @@ def promote(
     Montre d'abord ce qui est connu et la perte possible ; refuse si le centre préféré vit.
     Exemple : invoke dr.promote --plan
     """
-    from citadelle.recovery import plan as plan_
-    from citadelle.recovery import promote as promote_
+    from citadelle.recovery.dr import promote as promote_
+    from citadelle.recovery.dr import takeover_plan
 
     with operator(RESUME):
         cluster = current_cluster()
-        node = node or plan_.only_node(cluster.topology)
+        node = node or takeover_plan.only_node(cluster.topology)
         if plan:
             found = promote_.prepare(cluster, node)
-            plan_.show(found)
+            takeover_plan.show(found)
             for reason in (*found.wrong, *found.living):
                 console.print(f"[red]✘[/] {plain(reason)}")
             if found.wrong or found.living:
@@ -89,7 +89,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL passent par pg_rewind.
     Exemple : invoke dr.failback
     """
-    from citadelle.recovery import failback as failback_
+    from citadelle.recovery.dr import failback as failback_
 
     with operator(RESUME), alone("dr.failback"):
         cluster = current_cluster()
@@ -98,7 +98,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
 
 def _drill(name: str, yes: bool, runs: int = 1) -> None:
     """Show the plan of a drill, have it confirmed, play it and tell the outcome."""
-    from citadelle.prove.chaos import command, drills
+    from citadelle.lab.faults import command, drills
 
     with operator():
         (fault,) = command.chosen(name, everything=False)

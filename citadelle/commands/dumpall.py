@@ -8,30 +8,24 @@ from contextlib import closing
 
 from invoke.exceptions import Exit
 
-from citadelle.apply import executor, planning
-from citadelle.apply.node_restart import Roll
+from citadelle.apply import executor
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.commands.shared import confirm, warn
-from citadelle.databases import (
-    accounts,
-    declared,
-    dumpall_text,
-    loader,
-    loading,
-    transfer,
-    unfinished,
-)
-from citadelle.databases.dump_survey import Survey
-from citadelle.databases.dumpall_plan import Plan
-from citadelle.databases.filling import Filling, Lines, Outcome, Tell
+from citadelle.databases import accounts, declared
+from citadelle.databases.dump import dumpall_text, load_state, loader, loading, transfer
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.dumpall_plan import Plan
+from citadelle.databases.dump.load_job import Filling, Lines, Outcome, Tell
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
-from citadelle.model.quoting import literal
-from citadelle.model.rules_catalog import SYSTEM_DATABASES
+from citadelle.model.parsing.quoting import literal
+from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
 MARKED = "FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = {}"
 SETTINGS = "SELECT lower(name), context = 'user' FROM pg_settings;"
@@ -85,7 +79,7 @@ class Load:
         return run_sql(self.topology, self.leader, sql)
 
     def _done(self, name: str) -> Outcome | None:
-        found = unfinished.find(self.topology, self.leader, name, self.command)
+        found = load_state.find(self.topology, self.leader, name, self.command)
         return Outcome(**found) if found else None
 
     def _refusal(self, one: Survey) -> str:
@@ -118,7 +112,7 @@ class Load:
         future = catalog_edit.extended(self.cluster, plan.databases(), plan.declared_roles())[1]
         if future.settings.declared != self.cluster.settings.declared:
             declared.check(future.topology, self.leader)
-            planning.refuse_pending(self.cluster)
+            planner.refuse_pending(self.cluster)
         transfer.require_room(self.topology, sum(one.size for one in todo))
         for one in todo:
             target = future.settings.catalog.database(one.name)
@@ -153,7 +147,7 @@ class Load:
                     plain(f"« {owner} » attend son mot de passe : « invoke db.password ».")
                 )
         unmarked = f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec\n"
-        notes = "".join(unfinished.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
+        notes = "".join(load_state.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
         self._sql(f"BEGIN;\n{unmarked}{notes}COMMIT;")
         warn(["Un dump n'a pas pg_hba.conf : donnez aux rôles leurs networks (databases.yml)."])
         console.print("« invoke db.show NOM » donne les adresses.")

@@ -96,16 +96,16 @@ def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
     Exemple : invoke db.dump dpi --create --to dpi.sql.gz
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import dumping
+    from citadelle.databases.dump import writer
     from citadelle.databases.source import Source
     from citadelle.observe import show
 
     with operator("aucun fichier n'est à moitié écrit"):
         name = show.declared(s := (cluster := current_cluster()).settings, name)
         path = Path(to).expanduser()
-        dumping.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
+        writer.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
         source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
-        dump = dumping.Dump(s, s.catalog.database(name), source, create)
+        dump = writer.Dump(s, s.catalog.database(name), source, create)
         with Steps().step(f"Dump de « {plain(name)} »") as tell:
             dump.write(path, tell)
         where = "postgres" if create else "une base vide"

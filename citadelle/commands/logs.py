@@ -12,10 +12,10 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.commands.shared import current_cluster, operator, require_container
-from citadelle.observe.trace_kinds import KINDS, REFUSAL
+from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
 if TYPE_CHECKING:
-    from citadelle.model.located import Machine
+    from citadelle.model.topology.machine import Machine
 
 
 @task(help={"node": "Conteneur (pg1, haproxy1...) ; tous sinon.", "follow": "Suivre (Ctrl-C)."})
@@ -73,7 +73,7 @@ def trace(
     Exemple : invoke trace --user dr_martin --since 7j --about public.patients
     """
     from citadelle.deploy import containers
-    from citadelle.observe import trace as trace_
+    from citadelle.observe import trail
 
     with operator():
         known = (*KINDS.values(), REFUSAL)
@@ -82,7 +82,7 @@ def trace(
         cluster = current_cluster()
         silent = containers.silent(cluster, cluster.pg)
         nodes = [node for node in cluster.pg if node not in silent]
-        for act in trace_.search(cluster, trace_.since(since), user, nodes):
+        for act in trail.search(cluster, trail.since(since), user, nodes):
             chosen = kind in ("", act.kind) and base in ("", act.entry.get("dbname"))
             chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
             if chosen and about in f"{act.target} {act.text}":

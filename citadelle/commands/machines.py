@@ -58,7 +58,7 @@ def flows(_c: Context, form: str = "") -> None:
     Exemple : invoke flows --form csv > flux.csv
     """
     from citadelle.machines import matrix
-    from citadelle.model.firewall import with_vip
+    from citadelle.model.network.firewall import with_vip
 
     firewalls = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
     with operator():

@@ -39,20 +39,21 @@ def machines_drain(
 
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
-    from citadelle.apply import maintenance, planning
-    from citadelle.apply.node_restart import Roll
-    from citadelle.observe import maintenance as record
+    from citadelle.apply.maintenance import maintenance
+    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.plan import planner
+    from citadelle.observe.operations import maintenance_state
 
     with operator(AGAIN):
         if hours < 0:
             raise CitadelleError("--hours : un nombre d'heures, 0 ou plus.")
         work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         if plan:
-            planning.show(actions := maintenance.plan(work.cluster, machine))
+            planner.show(actions := maintenance.plan(work.cluster, machine))
             console.print("Rien n'a été changé." if actions else "Rien à faire.")
             return
         with alone("machines.drain"):
-            known = record.read(work.cluster)
+            known = maintenance_state.read(work.cluster)
             state = known if known and known.machine == machine else maintenance.begun(machine)
             maintenance.drain(work, state, hours)
         warn(work.notes)
@@ -65,10 +66,10 @@ def machines_resume(_c: Context, machine: str = "") -> None:
 
     Code 0 : le cluster est sain, la machine suivante peut être vidée.
     """
-    from citadelle.apply import maintenance
-    from citadelle.apply.node_restart import Roll
-    from citadelle.observe import maintenance as record
+    from citadelle.apply.maintenance import maintenance
+    from citadelle.apply.nodes.node_restart import Roll
     from citadelle.observe import status
+    from citadelle.observe.operations import maintenance_state
 
     with operator("la même commande reprend"), alone("machines.resume"):
         work = Roll(current_cluster())
@@ -79,7 +80,7 @@ def machines_resume(_c: Context, machine: str = "") -> None:
         if machine not in ("", state.machine):
             raise CitadelleError(f"Pas {machine} : {state}.")
         maintenance.resume(work, state)
-        record.write(work.cluster, None)
+        maintenance_state.write(work.cluster, None)
         warn([*work.notes, *(f"{name} n'a pas été redémarrée." for name in state.following)])
         console.print(f"{state.machine} est en service.")
 
@@ -107,8 +108,8 @@ def machines_reboot(
 
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """
-    from citadelle.apply import reboot
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.maintenance import reboot
+    from citadelle.apply.nodes.node_restart import Roll
     from citadelle.clients import sudo
 
     with operator(AGAIN):

@@ -19,7 +19,8 @@ def db_rights(_c: Context) -> None:
     """
     from citadelle.base import pages
     from citadelle.clients.patroni import Patroni
-    from citadelle.observe import rights, rights_report
+    from citadelle.observe import rights
+    from citadelle.observe.rights import rights_report
 
     with operator():
         # A refused run must not leave an older review behind as if it were its own.

@@ -10,8 +10,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.commands.shared import alone
 
 if TYPE_CHECKING:
+    from citadelle.lab.load.mixed_databases import Databases
     from citadelle.model.cluster import Cluster
-    from citadelle.prove.mixed.databases import Databases
 
 SIMPLE, MIXED = "simple", ("mixte", "mixed")
 HELP = "mixte : aussi transactions longues, rapport, LISTEN, chargements (deux bases temporaires)."
@@ -21,7 +21,7 @@ def databases(
     profile: str, cluster: Cluster, task: str
 ) -> AbstractContextManager[Databases | None]:
     """Return what provides a profile's databases; nothing is touched until it is entered."""
-    from citadelle.prove.mixed.databases import provisioned
+    from citadelle.lab.load.mixed_databases import provisioned
 
     name = profile.strip().lower()
     if name not in (SIMPLE, *MIXED):

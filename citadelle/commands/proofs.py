@@ -15,7 +15,7 @@ from citadelle.base.workspace import SITE
 from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
 from citadelle.commands.shared import alone, confirm, current_cluster, on_one_machine, operator
-from citadelle.prove.stress import plan as stress_plan
+from citadelle.lab.load import load_plan
 
 
 @task(
@@ -42,7 +42,7 @@ def bench(
     Direct, un HAProxy nu, 5000 et PgBouncer, tour à tour ; débit, et temps processeur de chaque
     composant : reports/bench.html et bench.json ; bench_many, bench_backup avec les deux autres.
     """
-    from citadelle.prove.bench import report, run, saved
+    from citadelle.lab.bench import report, run, saved
 
     with operator(), alone("bench") if backup else contextlib.nullcontext():
         cluster = current_cluster()
@@ -84,7 +84,7 @@ def stress(
     path: str = "pooled",
     rate: float = Number(0.0),
     reconnect: bool = False,
-    lifetime: float = Number(stress_plan.LIFETIME_SECONDS),
+    lifetime: float = Number(load_plan.LIFETIME_SECONDS),
     fail_on: str = "",
     profile: str = profile_.SIMPLE,
 ) -> None:
@@ -93,10 +93,10 @@ def stress(
     Chaque écriture acquittée est notée, puis cherchée sur le primaire. Code 1 si l'une manque ou
     si un seuil est dépassé ; reports/stress.html et stress.json.
     """
-    from citadelle.prove.stress import run
+    from citadelle.lab.load import run as load_run
 
     with operator():
-        plan = stress_plan.from_options(
+        plan = load_plan.from_options(
             threads=threads,
             pause=pause,
             duration=duration,
@@ -109,7 +109,7 @@ def stress(
             fail_on=fail_on,
         )
         cluster = current_cluster()
-        if run.main(cluster, plan, profile=profile_.databases(profile, cluster, "stress")):
+        if load_run.main(cluster, plan, profile=profile_.databases(profile, cluster, "stress")):
             raise Exit("La charge a échoué (voir ci-dessus).", code=1)
 
 
@@ -121,16 +121,17 @@ def audit(_c: Context) -> None:
     reports/audit.html (imprimable, sans réseau) et audit.json. Code 1 si un point demande une
     décision ; les écarts acceptés sont dans config/audit/ecarts.yml.
     """
+    from citadelle.audit import report as audit_report
+    from citadelle.audit import run as audit_run
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
-    from citadelle.prove.audit import page, run
 
     with operator():
         # A refused run must not leave another one's report behind as if it were its own.
-        pages.forget(REPORTS, page.STEM)
-        found = run.run(current_cluster())
-        written = page.write(found)
-        run.show(found)
+        pages.forget(REPORTS, audit_report.STEM)
+        found = audit_run.run(current_cluster())
+        written = audit_report.write(found)
+        audit_run.show(found)
         console.print(f"Rapport : {written.relative_to(SITE)}")
         if found.failed:
             raise Exit("L'audit demande une décision (voir ci-dessus).", code=1)
@@ -158,7 +159,7 @@ def prove_wan(
     lien : reports/wan.json. Code 1 si quelque chose n'a pas tenu.
     """
     from citadelle.base.pages import REPORTS
-    from citadelle.prove.wan import link, steady
+    from citadelle.lab.wan import link, steady
 
     with operator():
         line = link.parse(latency, jitter, loss)
@@ -182,13 +183,14 @@ def prove_wire(_c: Context) -> None:
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
     from citadelle.clients import engine
-    from citadelle.prove.wire import prove, report
+    from citadelle.lab.wire import prove
+    from citadelle.lab.wire import report as wire_report
 
     with operator():
-        pages.forget(REPORTS, report.STEM)
+        pages.forget(REPORTS, wire_report.STEM)
         engine.require()
         result = prove.on_a_cluster_apart(REPORTS)
-        console.print(report.table(result))
+        console.print(wire_report.table(result))
         for problem in result.problems:
             console.print(f"[red]✘[/] {plain(problem)}")
         console.print("Rapport : reports/wire.html")

@@ -21,7 +21,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
     Refusé pour le primaire, ou si les autres n'ont pas tout. Exemple : invoke node.rebuild pg2
     """
     from citadelle.clients import dcs
-    from citadelle.recovery import rebuild
+    from citadelle.recovery.repair import rebuild
 
     def confirmed() -> None:
         if node in cluster.pg and dcs.QUARANTINE + node in dcs.read(cluster).texts:
@@ -44,8 +44,8 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 )
 def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
     """Rendre sa place à un etcd plein (NOSPACE), sans coupure."""
-    from citadelle.apply import lifecycle
-    from citadelle.recovery import etcd_repair as etcd_repair_
+    from citadelle.apply import bootstrap
+    from citadelle.recovery.repair import etcd_repair as etcd_repair_
 
     def confirmed(what: str) -> None:
         console.print(what, markup=False)
@@ -60,7 +60,7 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
         cluster = current_cluster()
         if reset:
             warning = "Le service sera coupé, et etcd effacé."
-            lifecycle.report(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
+            bootstrap.report(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
         else:
             etcd_repair_.reclaim(cluster, foreign, Steps())
 
@@ -82,7 +82,7 @@ def failover(
     from citadelle.clients import dcs
     from citadelle.databases import slots
     from citadelle.observe import diagnosis
-    from citadelle.recovery import failover as failover_
+    from citadelle.recovery.repair import failover as failover_
 
     with operator("« invoke status » dit s'il y a un primaire"):
         cluster = current_cluster()

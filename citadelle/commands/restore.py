@@ -29,8 +29,8 @@ from citadelle.commands.shared import (
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
-    from citadelle.recovery.copies import Request
-    from citadelle.recovery.swap import Swap
+    from citadelle.recovery.restore.copies import Request
+    from citadelle.recovery.restore.swap import Swap
 
 LATEST = "dernier"
 
@@ -38,7 +38,7 @@ LATEST = "dernier"
 def _request(cluster: Cluster, text: str, export: str) -> Request:
     """Return what the operator means, and say the moment back."""
     from citadelle.backup import fetch, repository
-    from citadelle.recovery.copies import Request
+    from citadelle.recovery.restore.copies import Request
 
     typed, s = " ".join(text.split()), cluster.settings
     if export.lower() in fetch.ROLES:
@@ -81,9 +81,8 @@ def restore(
     d'aujourd'hui sont gardées. Avec --base NOM, celles de cette base seulement.
     --to dernier : au plus récent, quand tout est perdu.
     """
-    from citadelle.apply import lifecycle
-    from citadelle.recovery import aside as aside_
-    from citadelle.recovery import in_place, one_database
+    from citadelle.apply import bootstrap
+    from citadelle.recovery.restore import in_place, one_database, side_copy
 
     undo = "restore.drop" if aside or base else "restore.cancel"
     after = (
@@ -112,11 +111,11 @@ def restore(
             confirmed = partial(_confirm_base, database, agreed=agreed)
             one_database.run(cluster, replace(request, base=database), confirmed, Steps())
             _tell_kept(one_database.of(cluster, database))
-            aside_.drop(cluster)
+            side_copy.drop(cluster)
         else:
             steps = Steps()
             in_place.run(cluster, request, partial(_confirm, cluster, agreed=agreed), steps)
-            lifecycle.report(cluster, steps)
+            bootstrap.report(cluster, steps)
 
 
 def _declared(cluster: Cluster, base: str) -> str:
@@ -132,25 +131,25 @@ def _declared(cluster: Cluster, base: str) -> str:
 
 
 def _table(cluster: Cluster, request: Request, database: str, table: str) -> None:
-    from citadelle.recovery import aside as aside_
+    from citadelle.recovery.restore import side_copy
 
     owner = cluster.settings.databases[database]
     password = "" if owner == cluster.settings.app_user else hidden(f"Mot de passe de {owner} : ")
-    aside_.bring(cluster, request, Steps())
-    aside_.require(cluster, request, database)
+    side_copy.bring(cluster, request, Steps())
+    side_copy.require(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):
-        aside_.take_back(cluster, table, database, password)
-    aside_.drop(cluster)
+        side_copy.take_back(cluster, table, database, password)
+    side_copy.drop(cluster)
 
 
 def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
-    from citadelle.recovery import aside as aside_
+    from citadelle.recovery.restore import side_copy
 
-    aside_.bring(cluster, request, Steps())
+    side_copy.bring(cluster, request, Steps())
     if named:
-        aside_.require(cluster, request, database)
-    aside_.deliver(cluster, Steps())
-    port = aside_.port(cluster)
+        side_copy.require(cluster, request, database)
+    side_copy.deliver(cluster, Steps())
+    port = side_copy.port(cluster)
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
         _say(
             f"D'abord, dans un autre terminal : ssh -N -L {port}:127.0.0.1:{port} {ssh}\n"
@@ -164,12 +163,12 @@ def restore_tunnel(_c: Context, base: str = "") -> None:
     """Joindre de ce poste la copie de --aside, jusqu'à Ctrl-C."""
     from citadelle.backup import backups
     from citadelle.clients import tunnel
-    from citadelle.recovery import aside as aside_
+    from citadelle.recovery.restore import side_copy
 
     with operator("la copie reste"):
         backups.require((cluster := current_cluster()).topology)
         machine = cluster.topology.machine(cluster.topology.backup[0])
-        way = tunnel.libpq(machine, "127.0.0.1", aside_.port(cluster))
+        way = tunnel.libpq(machine, "127.0.0.1", side_copy.port(cluster))
         _tell_copy(cluster, _declared(cluster, base), way)
         threading.Event().wait()
 
@@ -223,7 +222,7 @@ def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False)
 
 def _tell_kept(swap: Swap) -> None:
     """Say what is kept, and what to do with it."""
-    from citadelle.recovery.swap import outside
+    from citadelle.recovery.restore.swap import outside
 
     _say(f"« {swap.database.name} » est en service.")
     for name in [*swap.kept()][-1:]:
@@ -250,7 +249,7 @@ def _tell_kept(swap: Swap) -> None:
 )
 def restore_back(_c: Context, kept: str, yes: bool = False) -> None:
     """Rendre à une base l'état qu'« invoke restore --base » a gardé, en gardant l'actuel."""
-    from citadelle.recovery import one_database
+    from citadelle.recovery.restore import one_database
 
     def confirmed(name: str, slots: list[str]) -> None:
         _say(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
@@ -286,7 +285,7 @@ def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
 @task(name="cancel")
 def restore_cancel(_c: Context) -> None:
     """Renoncer à une restauration inachevée : les données d'avant reviennent."""
-    from citadelle.recovery import in_place
+    from citadelle.recovery.restore import in_place
 
     with operator("la même commande reprend"), alone("restore.cancel"):
         console.print(in_place.cancel(current_cluster(), Steps()))
@@ -295,7 +294,7 @@ def restore_cancel(_c: Context) -> None:
 @task(name="forget", help={"yes": "Ne pas demander de confirmation."})
 def restore_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les données d'avant la dernière restauration."""
-    from citadelle.recovery import in_place
+    from citadelle.recovery.restore import in_place
 
     with operator(), alone("restore.forget"):
         cluster = current_cluster()
@@ -311,12 +310,12 @@ def drill_restore(_c: Context) -> None:
 
     Mesure la perte et la durée : reports/restauration.html.
     """
-    from citadelle.prove import restoration
+    from citadelle.lab import restore_drill
 
     with operator("rien n'en reste"), alone("drill.restore"):
         cluster = current_cluster()
-        drill = restoration.run(cluster, Steps())
-        restoration.write(cluster, drill)
+        drill = restore_drill.run(cluster, Steps())
+        restore_drill.write(cluster, drill)
         warn(drill.problems)
         console.print(
             f"{quantity(drill.acknowledged, 'écriture acquittée')} avant le moment choisi ; perte "
@@ -330,9 +329,8 @@ def drill_restore(_c: Context) -> None:
 @task(name="drop")
 def restore_drop(_c: Context) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
-    from citadelle.recovery import aside as aside_
-    from citadelle.recovery import one_database
+    from citadelle.recovery.restore import one_database, side_copy
 
     with operator(), alone("restore.drop"), Steps().step("Copie supprimée"):
-        aside_.drop(cluster := current_cluster())
+        side_copy.drop(cluster := current_cluster())
         one_database.drop_staging(cluster)

@@ -17,8 +17,8 @@ from citadelle.commands.numbers import Whole
 from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn, write_json
 
 if TYPE_CHECKING:
-    from citadelle.apply.planning import Plan
-    from citadelle.apply.transactions import Patience
+    from citadelle.apply.plan.planner import Plan
+    from citadelle.apply.switchover.transactions import Patience
     from citadelle.model.cluster import Cluster
 
 DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
@@ -30,7 +30,7 @@ PATIENCE = {
 
 def patience(wait: int, terminate_after: str) -> Patience:
     """Return what --wait and --terminate-after say."""
-    from citadelle.apply.transactions import Patience
+    from citadelle.apply.switchover.transactions import Patience
 
     delay = Whole(terminate_after) if terminate_after else None
     if wait < 0 or (delay or 0) < 0:
@@ -46,7 +46,8 @@ def patience(wait: int, terminate_after: str) -> Patience:
 )
 def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », sans rien changer."""
-    from citadelle.apply import executor, planning
+    from citadelle.apply import executor
+    from citadelle.apply.plan import planner
     from citadelle.pki.site import service
 
     with operator():
@@ -65,7 +66,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         for line in (*lost, *later):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
         if actions:
-            planning.show(actions)
+            planner.show(actions)
             console.print("« invoke up » applique ce plan.")
         elif not (lost or later):
             console.print("Rien à faire : le cluster est tel qu'il est décrit.")
@@ -73,7 +74,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
 
 def _history(cluster: Cluster, *, as_json: bool) -> None:
     from citadelle.apply import applied
-    from citadelle.apply.actions import Change
+    from citadelle.apply.plan.actions import Change
 
     entries = record.history if (record := applied.read(cluster)) else []
     if as_json:
@@ -109,15 +110,17 @@ def up(
     annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
     """
     from citadelle import pki
-    from citadelle.apply import applied, executor, lifecycle, planning
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply import applied, bootstrap, executor
+    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.plan import planner
     from citadelle.backup import vault
     from citadelle.deploy import services
-    from citadelle.model import env_file, rules_places
+    from citadelle.model.env import env_file
+    from citadelle.model.validation import inventory_rules
 
     def approve(found: Plan) -> None:
         if found.observed.containers:
-            planning.show(found.actions)
+            planner.show(found.actions)
         if outages := "; ".join(f"{a.target} : {a.reason}" for a in found.actions if a.outage):
             warn([f"Coupure du service à venir ({outages}). Les données restent."])
             if sys.stdin.isatty() and not yes:
@@ -127,14 +130,14 @@ def up(
         cluster = current_cluster()
         work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
-        warn([*rules_places.warned(cluster.topology), *ends])
+        warn([*inventory_rules.warned(cluster.topology), *ends])
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             seen = executor.run(work, approve=approve)
         services.write(cluster)
         warn(work.notes)
-        lifecycle.report(cluster, work.steps, seen)
+        bootstrap.report(cluster, work.steps, seen)
 
 
 @task(
@@ -156,8 +159,8 @@ def switchover(
     Les transactions longues sont attendues, puis PgBouncer fait patienter ses clients le temps de
     la bascule. Exemple : invoke switchover --to pg2 --terminate-after 60
     """
-    from citadelle.apply import switchover as switchover_
-    from citadelle.apply import transactions, unlogged
+    from citadelle.apply.switchover import switchover as switchover_
+    from citadelle.apply.switchover import transactions, unlogged
 
     with operator("« invoke status » dit qui est primaire"), alone("switchover"):
         cluster, asked = current_cluster(), patience(wait, terminate_after)
@@ -197,8 +200,8 @@ def roll(
     revient pas, les autres intacts. Exemple : invoke roll --node pgbouncer1
     """
     from citadelle.apply import executor
-    from citadelle.apply.node_restart import Roll
-    from citadelle.apply.rollout import Scope
+    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.plan.rollout import Scope
 
     with operator("« invoke roll » recommence, nœud par nœud"), alone("roll"):
         work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
@@ -227,7 +230,7 @@ def update(
     """
     from citadelle import pki
     from citadelle.apply import update as update_
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import Roll
     from citadelle.clients import engine
 
     resume = "« invoke update » reprend où il en était"

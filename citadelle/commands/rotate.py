@@ -44,14 +44,14 @@ def rotate(
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """
     from citadelle.apply import rotation
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import Roll
     from citadelle.apply.rotation import OUTSIDE
-    from citadelle.observe import journal, maintenance
+    from citadelle.observe.operations import dr_state, maintenance_state
 
     with operator("la même commande reprend où elle en était"), alone("rotate"):
         cluster = current_cluster()
-        journal.refuse(cluster.home, "Remplacer des secrets")
-        maintenance.refuse(cluster)
+        dr_state.refuse(cluster.home, "Remplacer des secrets")
+        maintenance_state.refuse(cluster)
         planes = _planes(authority)
         work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
         if all:
@@ -73,7 +73,7 @@ def rotate(
 def _planes(named: list[str]) -> list[str]:
     """Return the planes that are meant; CitadelleError for one that does not exist."""
     from citadelle.apply.rotation import OUTSIDE
-    from citadelle.model.inventory import PLANES
+    from citadelle.model.topology.certificate_specs import PLANES
 
     inner = [plane for plane in PLANES if plane not in OUTSIDE]
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
@@ -87,7 +87,7 @@ def _show(cluster: Cluster) -> None:
     """Print where each authority is, and who must be given what before the next step."""
     from citadelle import pki
     from citadelle.apply.rotation import OUTSIDE
-    from citadelle.model.inventory import PLANES
+    from citadelle.model.topology.certificate_specs import PLANES
     from citadelle.pki import overlap
     from citadelle.pki.overlap import Stage
     from citadelle.pki.site import folder

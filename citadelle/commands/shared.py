@@ -79,13 +79,13 @@ CREATING = ("env", "certs", "vault.import")
 def alone(task: str) -> Iterator[None]:
     """Let no other command change this cluster or its files meanwhile, here or from elsewhere."""
     from citadelle.clients import operator_lock
-    from citadelle.model import places
+    from citadelle.model.topology import inventory
 
     if INSTALLED and task not in CREATING and not home().env_file.exists():
         current_cluster()  # refused, before the lock leaves a build/ in just any folder
     with lock.held(home().lock, f"invoke {task}"):
         known = task not in LOCAL and home().machines.is_file()
-        machines = places.load(home().machines).machines if known else ()
+        machines = inventory.load(home().machines).machines if known else ()
         with operator_lock.taken(machines, task) if len(machines) > 1 else contextlib.nullcontext():
             if task not in ANY_VERSION:
                 from citadelle.apply import applied
@@ -126,10 +126,10 @@ def create_env() -> bool:
 
 def moment(cluster: Cluster, option: str, text: str) -> datetime:
     """Return the moment that an option names; without a time zone, in that of ``.env``."""
-    from citadelle.model import moments
+    from citadelle.model.parsing import timestamps
 
     try:
-        return moments.parse(text, datetime.now(ZoneInfo(cluster.settings.time_zone)))
+        return timestamps.parse(text, datetime.now(ZoneInfo(cluster.settings.time_zone)))
     except ValueError as error:
         raise CitadelleError(f"{option} : {error}.") from None
 

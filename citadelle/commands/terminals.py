@@ -42,7 +42,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
     """
     from citadelle.clients import postgres
     from citadelle.clients.patroni import Patroni
-    from citadelle.observe import show, trace
+    from citadelle.observe import show, trail
 
     with operator():
         if user and path == "superuser":
@@ -54,7 +54,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
                 console.print(f"[yellow]⚠[/] {WARNING}")
             argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
             # By the environment: `\connect` keeps it.
-            _enter(cluster.topology.container(leader), *argv, PGAPPNAME=trace.signature())
+            _enter(cluster.topology.container(leader), *argv, PGAPPNAME=trail.signature())
         elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
             raise CitadelleError(
                 f"« {user} » est un rôle de l'annuaire, que PgBouncer refuse : --path rw, ou ro."

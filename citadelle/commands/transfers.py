@@ -20,7 +20,7 @@ from citadelle.commands.shared import alone, confirm, current_cluster, operator,
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
-    from citadelle.databases.filling import Lines, Outcome, Tell
+    from citadelle.databases.dump.load_job import Lines, Outcome, Tell
     from citadelle.model.catalog import Database
     from citadelle.model.cluster import Cluster
 
@@ -59,12 +59,12 @@ def db_load(
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.commands import dumpall
-    from citadelle.databases import dump_files
-    from citadelle.databases.dump_files import Kind
+    from citadelle.databases.dump import reader
+    from citadelle.databases.dump.reader import Kind
 
     with operator(AGAIN), alone("db.load"):
-        dump_files.require(path := Path(file).expanduser())
-        kind, cluster = dump_files.kind(path, script=script), current_cluster()
+        reader.require(path := Path(file).expanduser())
+        kind, cluster = reader.kind(path, script=script), current_cluster()
         if (kind is Kind.SCRIPT) != script:
             raise CitadelleError("Ce fichier est un dump : ôtez --script." if script else SCRIPT)
         if (whole := kind is Kind.DUMPALL and not source) and (base or owner):
@@ -75,9 +75,9 @@ def db_load(
             raise CitadelleError(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
-        if page := dump_files.console(path):
+        if page := reader.console(path):
             warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
-        lines = partial(dump_files.lines, cluster.topology, Patroni(cluster).require_leader(), path)
+        lines = partial(reader.lines, cluster.topology, Patroni(cluster).require_leader(), path)
         # Another file under the same name is another command.
         identity = ["load", str(path.resolve()), path.stat().st_mtime_ns, owner]
         command = json.dumps(identity + ([source] if source else []))
@@ -99,15 +99,15 @@ class _Asked(NamedTuple):
 def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked: _Asked) -> None:
     """Load one database."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import dumpall_text, loading, unfinished
-    from citadelle.databases.dump_survey import Survey
-    from citadelle.databases.filling import Filling
+    from citadelle.databases.dump import dumpall_text, load_state, loading
+    from citadelle.databases.dump.dump_survey import Survey
+    from citadelle.databases.dump.load_job import Filling
 
     path, base, owner, source, script = asked
     topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
     keys: dict[str, object] = {"owner": named(owner) if owner else ""}
     # Before a long reading.
-    if base and not unfinished.find(topology, leader, named(base), command):
+    if base and not load_state.find(topology, leader, named(base), command):
         _target(cluster, leader, named(base), keys)
     with steps.step("Lecture du dump") as tell, closing(lines(tell)) as sql:
         if source:
@@ -138,12 +138,13 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     Exemple : invoke db.clone dpi dpi_recette
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import declared, transfer
+    from citadelle.databases import declared
+    from citadelle.databases.dump import transfer
     from citadelle.databases.source import Source
     from citadelle.model.catalog import SHARED, Database
-    from citadelle.model.quoting import suffixed
-    from citadelle.model.rules_catalog import SYSTEM_DATABASES
-    from citadelle.model.variables import READER, SECOND
+    from citadelle.model.parsing.quoting import suffixed
+    from citadelle.model.parsing.variables import READER, SECOND
+    from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
     with operator(AGAIN), alone("db.clone"):
         cluster, source, name = current_cluster(), named(source), named(name)
@@ -173,10 +174,10 @@ def db_clone(_c: Context, source: str, name: str) -> None:
 
 def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
     """Return what this command had loaded under this name, if it was cut short after that."""
-    from citadelle.databases import loader, unfinished
-    from citadelle.databases.filling import Outcome
+    from citadelle.databases.dump import load_state, loader
+    from citadelle.databases.dump.load_job import Outcome
 
-    if not (found := unfinished.find(cluster.topology, leader, name, command)):
+    if not (found := load_state.find(cluster.topology, leader, name, command)):
         return None
     said = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
     console.print(plain(said), soft_wrap=True)
@@ -186,7 +187,7 @@ def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome 
 
 def _like(one: Database) -> dict[str, object]:
     """Return a clone's keys: its source's, but for the owner, the slots and the reserved pool."""
-    from citadelle.model import catalog_file
+    from citadelle.model.catalog import catalog_file
 
     return {
         "encoding": one.encoding,
@@ -210,11 +211,12 @@ def _like(one: Database) -> dict[str, object]:
 
 def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]) -> Database:
     """Return the database to fill; CitadelleError if it could not be filled, or declared after."""
-    from citadelle.apply import planning
-    from citadelle.databases import declared, loader, loading
+    from citadelle.apply.plan import planner
+    from citadelle.databases import declared
+    from citadelle.databases.dump import loader, loading
     from citadelle.model import catalog_edit
-    from citadelle.model.rules_catalog import SYSTEM_DATABASES
-    from citadelle.model.variables import WORKLOAD_DATABASES
+    from citadelle.model.parsing.variables import WORKLOAD_DATABASES
+    from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
     topology, s = cluster.topology, cluster.settings
     given = {key: value for key, value in keys.items() if value}
@@ -242,14 +244,15 @@ def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
             )
         declared.check(future.topology, leader)
         target = future.settings.catalog.database(name)
-    planning.refuse_pending(cluster)
+    planner.refuse_pending(cluster)
     return target
 
 
 def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome) -> None:
     """Declare a database that is whole, and say how to enter it."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import accounts, unfinished
+    from citadelle.databases import accounts
+    from citadelle.databases.dump import load_state
 
     warn(outcome.notes)
     try:
@@ -264,7 +267,7 @@ def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Out
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:
         give_password(cluster, one.name, one.owner)
-    unfinished.forget(cluster.topology, leader, name)
+    load_state.forget(cluster.topology, leader, name)
 
 
 @task(
@@ -274,12 +277,13 @@ def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Out
 )
 def db_drop(_c: Context, name: str, yes: bool = False) -> None:
     """Supprimer une base ET SES DONNÉES, ses slots et ses rôles, après confirmation."""
-    from citadelle.apply import executor, planning
-    from citadelle.apply.node_restart import Roll
+    from citadelle.apply import executor
+    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.plan import planner
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import dropping
     from citadelle.model import catalog_edit
-    from citadelle.model.rules_catalog import SYSTEM_DATABASES
+    from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
     with operator("la même commande finit la suppression"), alone("db.drop"):
         cluster, name = current_cluster(), named(name)
@@ -291,7 +295,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         if listed := name in cluster.settings.databases:
             future = catalog_edit.removed(cluster, name)[1]
             if not one.begun:
-                planning.refuse_pending(cluster)
+                planner.refuse_pending(cluster)
         console.print(plain(_described(one)), soft_wrap=True)
         if going := dropping.roles_of(future.topology, leader, one)[1]:
             console.print(

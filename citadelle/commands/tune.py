@@ -15,9 +15,9 @@ from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import alone, current_cluster, operator
 
 if TYPE_CHECKING:
-    from citadelle.model import sizing
     from citadelle.model.cluster import Cluster
-    from citadelle.model.located import Machine
+    from citadelle.model.topology import sizing
+    from citadelle.model.topology.machine import Machine
 
 NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
 
@@ -43,7 +43,8 @@ def tune(_c: Context, write: bool = False) -> None:
 
 def _proposed(cluster: Cluster) -> dict[str, str]:
     """Show what suits the machines; return the variables that would change."""
-    from citadelle.model import sizing, tuning
+    from citadelle.model.settings import tuning
+    from citadelle.model.topology import sizing
 
     topology = cluster.topology
     sizes = {m: _size(m) for m in dict.fromkeys(map(topology.machine, cluster.pg))}
@@ -65,7 +66,7 @@ def _proposed(cluster: Cluster) -> dict[str, str]:
 
 def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
     """Yield when PG_MAX_CONNECTIONS is short: for today's clients, and for a pool by database."""
-    from citadelle.model import pools
+    from citadelle.model.network import pools
     from citadelle.observe import pooling
 
     topology, s = cluster.topology, cluster.settings
@@ -81,7 +82,7 @@ def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
 
 def _size(machine: Machine) -> sizing.Size:
     from citadelle.machines import survey
-    from citadelle.model import sizing
+    from citadelle.model.topology import sizing
 
     found = survey.look(machine)
     memory, processors, disk = map(found.number, ("memory_total", "processors", "disk_total"))

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
     """Say what is lost, and have the operator type it; an interrupted way back was confirmed."""
-    from citadelle.observe import major
-    from citadelle.observe.major import Stage
+    from citadelle.observe.operations import upgrade_state
+    from citadelle.observe.operations.upgrade_state import Stage
 
-    change = major.load(cluster.home)
+    change = upgrade_state.load(cluster.home)
     if change is None or change.stage in (Stage.BACK, Stage.UNDONE):
         return
     since = duration((datetime.now(UTC) - change.moment).total_seconds())
@@ -62,16 +62,16 @@ def upgrade(
 
     Exemples : invoke upgrade --to 18 --rehearse, puis invoke upgrade --to 18
     """
-    from citadelle.apply import lifecycle
-    from citadelle.observe import journal
-    from citadelle.recovery import rehearsal
-    from citadelle.recovery import upgrade as upgrade_
+    from citadelle.apply import bootstrap
+    from citadelle.observe.operations import dr_state
+    from citadelle.recovery.upgrade import rehearsal
+    from citadelle.recovery.upgrade import upgrade as upgrade_
 
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
         raise Exit("Choisissez : --to VERSION [--rehearse], --keep ou --back.", code=2)
     with operator("la même commande reprend où elle en était"), alone("upgrade"):
         cluster, steps = current_cluster(), Steps()
-        journal.refuse_takeover(cluster.home, "Changer de version")
+        dr_state.refuse_takeover(cluster.home, "Changer de version")
         if rehearse:
             rehearsal.show(rehearsal.run(cluster, to, steps))
         elif to:
@@ -84,4 +84,4 @@ def upgrade(
             change = upgrade_.keep(cluster)
             console.print(f"{change.kept} : données de PostgreSQL {change.before} supprimées.")
         if (to and not rehearse) or back:
-            lifecycle.report(current_cluster(), steps)
+            bootstrap.report(current_cluster(), steps)

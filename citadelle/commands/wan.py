@@ -36,7 +36,7 @@ def wan(
     à un aller-retour. Exemple : invoke wan --latency 40ms --jitter 10ms --loss 1% --rate 100mbit
     """
     from citadelle.clients import engine
-    from citadelle.prove.wan import command
+    from citadelle.lab.wan import command
 
     with operator():
         wanted = command.wanted(latency, jitter, loss, rate, cut=cut, off=off, site=site)

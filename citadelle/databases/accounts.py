@@ -21,10 +21,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, role_settings, state
 from citadelle.deploy import render
-from citadelle.model.quoting import identifier, literal, suffixed
+from citadelle.model.parsing.quoting import identifier, literal, suffixed
+from citadelle.model.parsing.variables import READER, SECOND
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.variables import READER, SECOND
 
 # Roles that Patroni makes at bootstrap; here only their passwords are kept up to date.
 PATRONI_ROLES = ("postgres", "replicator", "rewind")

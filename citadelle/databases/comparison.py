@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from citadelle.base.numbers import count, quantity
-from citadelle.model import locales
+from citadelle.model.parsing import locales
 
 # Names on one line, which then gives their number.
 NAMED = 20

@@ -12,7 +12,6 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import extensions, role_settings, slots, state
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
-from citadelle.model import locales
 from citadelle.model.catalog import (
     DBA,
     DBA_POWERS,
@@ -24,7 +23,8 @@ from citadelle.model.catalog import (
     Slot,
     refusal,
 )
-from citadelle.model.quoting import identifier, literal
+from citadelle.model.parsing import locales
+from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 

@@ -8,12 +8,13 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import declared, loader, slots
+from citadelle.databases import declared, slots
+from citadelle.databases.dump import loader
 from citadelle.databases.state import DATABASE, ROLE, SLOT
 from citadelle.model.catalog import SHARED, Database, Profile
-from citadelle.model.quoting import identifier, literal, suffixed
+from citadelle.model.parsing.quoting import identifier, literal, suffixed
+from citadelle.model.parsing.variables import READER, SECOND
 from citadelle.model.topology import Topology
-from citadelle.model.variables import READER, SECOND
 
 # Whose a database was is noted first: once it is neither declared nor there, nothing else says so.
 NOTED = """

@@ -9,10 +9,10 @@ from urllib.parse import quote
 from citadelle import pki
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
-from citadelle.model import quoting
 from citadelle.model.catalog import Profile
 from citadelle.model.cluster import Cluster
-from citadelle.model.variables import READER
+from citadelle.model.parsing import quoting
+from citadelle.model.parsing.variables import READER
 
 QUERY = """
 SELECT jsonb_build_array(

@@ -6,9 +6,10 @@ import re
 from collections.abc import Collection, Mapping
 
 from citadelle.databases.comparison import Inventory
-from citadelle.model import catalog_file, locales
-from citadelle.model.quoting import LISTS, identifier, listed, literal, suffixed, unlisted
-from citadelle.model.variables import READER, SECOND
+from citadelle.model.catalog import catalog_file
+from citadelle.model.parsing import locales
+from citadelle.model.parsing.quoting import LISTS, identifier, listed, literal, suffixed, unlisted
+from citadelle.model.parsing.variables import READER, SECOND
 
 # Only what any role may set for itself. The comparison names what PostgreSQL refuses.
 GUARDED = """BEGIN

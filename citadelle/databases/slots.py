@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, wait_until
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.catalog import Slot
-from citadelle.model.quoting import literal
+from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 
 # A copy is ready once the slot has passed the transactions that were open when it was made.

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, pipes
 from citadelle.clients.postgres import OPTIONS
-from citadelle.model.quoting import conninfo
+from citadelle.model.parsing.quoting import conninfo
 from citadelle.model.topology import Topology
 
 # Docker lets a command go on without its client, and pg_dump holds a lock on each table.

@@ -20,17 +20,17 @@ from citadelle.base import files, workspace
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import delivery, disks, images, reloadable, render
-from citadelle.model import credentials, directory, endpoints, names, open_files, tuning
+from citadelle.deploy import delivery, disk_checks, images, reloadable, render
 from citadelle.model.cluster import Cluster
-from citadelle.model.disks import GAUGES, WAL, gauges
-from citadelle.model.flows import outside, published
-from citadelle.model.located import Machine
-from citadelle.model.networks import NETWORKS
-from citadelle.model.places import kind_of, reserved
-from citadelle.model.roles import UID
-from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings
-from citadelle.model.topology import LOAD_BALANCERS, Topology
+from citadelle.model.network import directory, dns_names
+from citadelle.model.network.flows import outside, published
+from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
+from citadelle.model.topology import LOAD_BALANCERS, Topology, credentials, endpoints, open_files
+from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
+from citadelle.model.topology.inventory import kind_of, reserved
+from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology.roles import UID
 
 TEMPLATE = "compose.yaml.j2"
 # Beside build/compose.env.
@@ -81,8 +81,8 @@ def file(
         relay_names=directory.relay_names(topology.settings),
         open_files=open_files.limits(topology),
         outside=partial(outside, topology),
-        told={c.name: names.environment(topology, c) for c in topology.containers},
-        hosts={c.name: names.hosts(topology, c) for c in topology.containers},
+        told={c.name: dns_names.environment(topology, c) for c in topology.containers},
+        hosts={c.name: dns_names.hosts(topology, c) for c in topology.containers},
         ports={node: _published(topology, node) for node in topology.nodes},
     )
 
@@ -151,7 +151,9 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
     ``authorities`` are their digests by plane. No secret is told, only that one has changed.
     """
     settings = topology.settings
-    named = {asked(settings, one) for found in names.resolving(topology).values() for one in found}
+    named = {
+        asked(settings, one) for found in dns_names.resolving(topology).values() for one in found
+    }
     return {
         **({NAMES: ",".join(sorted(named))} if named else {}),
         **{remembered_authority(plane): digest for plane, digest in authorities.items()},
@@ -161,7 +163,7 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
     }
 
 
-def asked(settings: Settings, server: names.Named) -> str:
+def asked(settings: Settings, server: dns_names.Named) -> str:
     """Return how a DNS name is remembered: with the servers that knew it."""
     return "@".join((server.name, *settings.dns_servers))
 
@@ -194,7 +196,7 @@ def write(cluster: Cluster) -> Path:
     """Write ``build/compose.yaml`` and ``build/compose.env``, the values in it; no secret in them.
 
     Only for whoever applies them: they are the memory of what the cluster runs on, which the plan
-    and :mod:`citadelle.apply.moves` compare with ``.env``.
+    and :mod:`citadelle.apply.external_state` compare with ``.env``.
     """
     environment = cluster.home.compose_env
     _describe(cluster, known := wanted(cluster))
@@ -265,5 +267,5 @@ def up(
 ) -> None:
     """Create or replace containers, as `Project.up` does, unless their disks are being moved."""
     services = [*map(cluster.topology.service, names)]
-    disks.refuse_unfinished(cluster, services)
+    disk_checks.refuse_unfinished(cluster, services)
     project(cluster).up(*services, alone=alone, start=start, orphans=orphans)

@@ -8,8 +8,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
 from citadelle.model.topology import Topology
+from citadelle.model.topology.machine import Machine
 
 # What is said of a container that runs: its health, or that it has lost its pod's network.
 DISCONNECTED = "disconnected"
@@ -139,7 +139,7 @@ def stopped(topology: Topology, found: Found) -> list[str]:
 
 
 def _down(topology: Topology, found: Found) -> list[str]:
-    """Return the containers that do not run; a lost site's are forbidden to (recovery/fence.py)."""
+    """Return the containers that do not run; a lost site's are forbidden to (dr/fence.py)."""
     return [
         name
         for name in topology.container_names

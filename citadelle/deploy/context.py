@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model import client_tls, directory, names, nat, pools, tuning, vip
-from citadelle.model.doors import DOORS, Door
-from citadelle.model.flows import FLOWS
-from citadelle.model.inventory import ETCD_PEER_NAME, WATCH, certificates
-from citadelle.model.places import kind_of, reserved
-from citadelle.model.roles import Container, Role
+from citadelle.model.network import client_tls, directory, dns_names, nat, pools, vip
+from citadelle.model.network.flows import FLOWS
+from citadelle.model.network.listeners import DOORS, Door
+from citadelle.model.parsing.variables import ALL_TABLES
+from citadelle.model.settings import tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology
-from citadelle.model.variables import ALL_TABLES
+from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
+from citadelle.model.topology.inventory import kind_of, reserved
+from citadelle.model.topology.roles import Container, Role
 
 # By door of a pod: the connections that its packet filter leaves to each node of the flow table,
 # and to all other addresses together. A node needs a few health checks or calls at a time; ten WAL
@@ -51,7 +52,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "direct": topology.direct_connections,
         "sessions": pools.session_room(topology),
         "direct_per_address": topology.direct_per_address,
-        "mark": names.MARK if names.of(topology, container) else None,
+        "mark": dns_names.MARK if dns_names.of(topology, container) else None,
     }
     if container.role is not Role.TOOLS:
         values["dc"] = topology.datacenter(container.node)
@@ -181,8 +182,8 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _import(topology: Topology, _container: Container) -> dict[str, object]:
-    rows = names.relayed(topology.settings).items()
-    servers = {relay: server for relay, server in rows if not names.is_name(server[0])}
+    rows = dns_names.relayed(topology.settings).items()
+    servers = {relay: server for relay, server in rows if not dns_names.is_name(server[0])}
     # Those that may join later too: its node would restart for each.
     pods = [topology.address(node, "pg") for node in reserved("pg")]
     return {"pods": pods, "servers": servers}

@@ -18,14 +18,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
-from citadelle.deploy import disks, reloadable, render
-from citadelle.model import directory as ldap
+from citadelle.deploy import disk_checks, reloadable, render
 from citadelle.model.cluster import Cluster
-from citadelle.model.disks import devices, owner
-from citadelle.model.inventory import TRUSTED, certificates
-from citadelle.model.located import Located, Machine
-from citadelle.model.roles import Container, Role, reader
+from citadelle.model.network import directory
 from citadelle.model.topology import Topology
+from citadelle.model.topology.certificate_specs import TRUSTED, certificates
+from citadelle.model.topology.disk_layout import devices, owner
+from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.roles import Container, Role, reader
 from citadelle.pki.site import folder
 
 # HAProxy takes certificate and key in one file.
@@ -120,11 +120,11 @@ def directory_files(cluster: Cluster) -> dict[str, bytes]:
     if not (s := cluster.settings).ldap_address:
         return {}
     found = {
-        ldap.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
-        ldap.AUTHORITY: _outside_authority(cluster.home, "LDAP_CA", s.ldap_ca),
+        directory.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
+        directory.AUTHORITY: _outside_authority(cluster.home, "LDAP_CA", s.ldap_ca),
     }
     if s.ldap_bind_password:
-        found[ldap.SECRET] = s.ldap_bind_password.reveal().encode()
+        found[directory.SECRET] = s.ldap_bind_password.reveal().encode()
     return found
 
 
@@ -212,7 +212,7 @@ def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
     wanted = [volume(cluster.topology, v) for v in volumes(cluster.topology) if v not in bound]
 
     def create(machine: Machine) -> None:
-        disks.create(cluster, machine, [name for name, there in known if there == machine])
+        disk_checks.create(cluster, machine, [name for name, there in known if there == machine])
         for name in wanted:
             if name.machine == machine and (name, machine) not in known:
                 engine.volumes.create(

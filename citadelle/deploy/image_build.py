@@ -31,9 +31,9 @@ from citadelle.deploy import (
 )
 from citadelle.deploy.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.model.topology.machine import Machine
 
 # Shared by every cluster of the checkout: wheels hold nothing of a cluster.
 WHEELS = SITE / "build" / "wheels" / "patroni"
@@ -47,7 +47,7 @@ WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
 # A build waits for the mirror and the disk as much as it computes.
 AT_ONCE = 4
 # The longest chain of stages: started before the others.
-FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "announce", "pg", "tools")
+FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
 
 
 def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:

@@ -14,9 +14,9 @@ from citadelle.base import files
 from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
 from citadelle.deploy import bundled
-from citadelle.model.roles import UID
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import UID
 
 # The major version that Debian has; these images are others for another one, or more extensions.
 DEBIAN_MAJOR, WITH_POSTGRESQL = "17", ("pg", "tools")

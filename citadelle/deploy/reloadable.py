@@ -8,8 +8,8 @@ from enum import Enum, auto
 
 import yaml
 
-from citadelle.model import directory
-from citadelle.model.roles import Role
+from citadelle.model.network import directory
+from citadelle.model.topology.roles import Role
 
 PARAMETERS, FILTER, EXPIRY_RULES = "postgresql.base.conf", "nftables.conf", "certificats.yml"
 LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)

@@ -15,9 +15,10 @@ from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
-from citadelle.model import directory, passwords, quoting
-from citadelle.model.roles import Container, Role
+from citadelle.model.network import directory
+from citadelle.model.parsing import passwords, quoting
 from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import Container, Role
 
 # For each role: the file in /etc/citadelle and its template below config/.
 TEMPLATES = {

@@ -31,8 +31,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
-from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import passwords
 from citadelle.model.settings import Settings
 
 Haystack = tuple[str, Iterable[bytes]]

@@ -14,7 +14,7 @@ from typing import IO
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import POLL_SECONDS, Steps
 from citadelle.clients import engine
-from citadelle.model.located import HERE, Machine
+from citadelle.model.topology.machine import HERE, Machine
 
 SHIP_SECONDS = engine.images.SECONDS
 # What an image is, whoever keeps it. Not its identifier: that is the configuration's digest for an

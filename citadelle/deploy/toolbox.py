@@ -7,7 +7,7 @@ import dataclasses
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import compose, containers, delivery
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import OPERATOR, TOOLS
+from citadelle.model.topology.roles import OPERATOR, TOOLS
 
 
 def command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:

@@ -15,7 +15,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Container, Role, reader
+from citadelle.model.topology.roles import Container, Role, reader
 
 PLACE = "/etc/citadelle"
 # Each takes a processor of this machine for a second or two.

@@ -8,10 +8,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.deploy import compose
-from citadelle.model import names
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
+from citadelle.model.network import dns_names
 from citadelle.model.settings import Settings
+from citadelle.model.topology.machine import Machine
 
 # As docker/pod/resolver.py asks; getent's code 2 is « not found ».
 LOOKUP = 'getent --service=dns ahostsv4 "$1" || [ $? = 2 ]'
@@ -25,7 +25,7 @@ def check(cluster: Cluster) -> None:
     """
     applied = compose.read_env(cluster.home.compose_env).get(compose.NAMES, "").split(",")
     wanted: dict[Machine, set[str]] = {}
-    for container, servers in names.resolving(cluster.topology).items():
+    for container, servers in dns_names.resolving(cluster.topology).items():
         new = {one.name for one in servers if compose.asked(cluster.settings, one) not in applied}
         if new:
             wanted.setdefault(cluster.topology.machine(container.node), set()).update(new)
@@ -45,10 +45,10 @@ def _problems(cluster: Cluster, machine: Machine, new: set[str]) -> Iterator[str
 
 def addresses(s: Settings, image: str, name: str) -> list[str]:
     """Return those of a name, asked where the image is; CitadelleError when none may be called."""
-    asking = Confined(image, network="host", user=names.RESOLVER_UID, dns=s.dns_servers)
+    asking = Confined(image, network="host", user=dns_names.RESOLVER_UID, dns=s.dns_servers)
     said = asking.run("sh", "-c", LOOKUP, "lookup", f"{name}." if "." in name else name)
     answer = sorted({line.split()[0] for line in said.splitlines()})
-    if good := [one for one in answer if names.is_allowed(s, one)]:
+    if good := [one for one in answer if dns_names.is_allowed(s, one)]:
         return good
     if answer:
         raise CitadelleError(

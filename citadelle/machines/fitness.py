@@ -16,8 +16,8 @@ from citadelle.machines import hardening, preflight, reach, survey
 from citadelle.machines.reach import Closed
 from citadelle.machines.survey import Survey
 from citadelle.model.cluster import Cluster
-from citadelle.model.firewall import Entrance, entrances
-from citadelle.model.located import Machine
+from citadelle.model.network.firewall import Entrance, entrances
+from citadelle.model.topology.machine import Machine
 
 
 @dataclass

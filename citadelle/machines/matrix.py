@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from rich.table import Table
 
 from citadelle.base.progress import table
-from citadelle.model.firewall import Entrance
+from citadelle.model.network.firewall import Entrance
 
 ANYBODY = "applications"
 COLUMNS = ("Machine", "Adresse", "Port TCP", "Depuis", "Pour", "Chiffrement")

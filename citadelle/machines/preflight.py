@@ -18,13 +18,12 @@ from citadelle.clients import engine, volumes
 from citadelle.clients.confined import owned
 from citadelle.deploy import compose, images
 from citadelle.machines import survey, vip
-from citadelle.model import credentials
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import HERE, Machine
-from citadelle.model.places import NODE, refusal
-from citadelle.model.roles import UID, Role
 from citadelle.model.settings import FROZEN, MAJOR
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, credentials
+from citadelle.model.topology.inventory import NODE, refusal
+from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.roles import UID, Role
 
 # As ss(8) names who listens.
 LISTENER = re.compile(r'\(\("([^"]+)",pid=(\d+)')
@@ -164,7 +163,7 @@ def _frozen(cluster: Cluster) -> Iterator[str]:
                 "repartez de rien (« invoke destroy »). « invoke rotate --passwords » était en "
                 "cours ? Relancez-le."
             )
-    # Another workstation does not know: the data are looked at (apply/volumes.py).
+    # Another workstation does not know: the data are looked at (machines/data_volumes.py).
     known = before.get(MAJOR, cluster.settings.pg_major)
     if known != cluster.settings.pg_major:
         yield (

@@ -11,7 +11,7 @@ from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine, ssh, tunnel
 from citadelle.clients.sudo import Sudo
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 SCRIPTS, SCRIPT = ROOT / "scripts", "install_local_tools.sh"
 NOTHING = "Rien à faire"

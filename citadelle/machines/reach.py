@@ -15,8 +15,8 @@ from contextlib import ExitStack, contextmanager
 
 from citadelle.clients import engine, ssh
 from citadelle.clients.confined import Bind, Confined
-from citadelle.model.firewall import Entrance
-from citadelle.model.located import Located, Machine
+from citadelle.model.network.firewall import Entrance
+from citadelle.model.topology.machine import Located, Machine
 
 IMAGE = "citadelle-ports"
 # It holds only links into /usr, which is the machine's own: nothing to fetch, nothing to send.

@@ -17,12 +17,13 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import compose
-from citadelle.model import env, env_file
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
+from citadelle.model.env import env_file
 from citadelle.model.settings import KINDS
+from citadelle.model.topology.machine import Machine
 
-# Clusters made for tests take theirs from 10.208.0.0/16 (prove/sandbox.py).
+# Clusters made for tests take theirs from 10.208.0.0/16 (lab/sandbox.py).
 SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))
 # Added to every published port, which keeps its last digits and stays below the ephemeral 32768.
 SHIFTS = range(10000, 23000, 100)

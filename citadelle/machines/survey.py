@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.clients import engine, ssh, tunnel
 from citadelle.machines import hardening
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 # Beyond, logs of two machines no longer tell what came first, and a new certificate may be refused.
 CLOCK_SECONDS = 0.5

@@ -10,10 +10,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.clients.confined import owned
 from citadelle.deploy.containers import RUNNING
-from citadelle.model import vip
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
+from citadelle.model.network import vip
 from citadelle.model.topology import Topology
+from citadelle.model.topology.machine import Machine
 
 PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C; export PATH LC_ALL\n"
 ADDRESSES = PATH + "ip -o -4 address"

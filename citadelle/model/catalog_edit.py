@@ -12,8 +12,8 @@ from yaml import MappingNode, Node, ScalarNode
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.model import catalog_file, env
-from citadelle.model.catalog import FILE, Catalog, Database
+from citadelle.model import env
+from citadelle.model.catalog import FILE, Catalog, Database, catalog_file
 from citadelle.model.cluster import Cluster, described
 
 Entries = Mapping[str, Mapping[str, object]]

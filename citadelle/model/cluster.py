@@ -7,16 +7,19 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import catalog_file, env, env_file, rules_catalog, rules_places
-from citadelle.model.places import Places
+from citadelle.model import env
+from citadelle.model.catalog import catalog_file
+from citadelle.model.env import env_file
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import Places
+from citadelle.model.validation import catalog_rules, inventory_rules
 
 
 def described(settings: Settings, places: Places) -> Topology:
     """Return what the files say together; CitadelleError with each contradiction, one a line."""
     topology = Topology(settings, places)
-    if problems := [*rules_places.refused(topology), *rules_catalog.refused(topology)]:
+    if problems := [*inventory_rules.refused(topology), *catalog_rules.refused(topology)]:
         raise CitadelleError("\n".join(problems))
     return topology
 

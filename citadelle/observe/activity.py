@@ -13,8 +13,8 @@ from citadelle.base.signals import uninterrupted
 from citadelle.clients import confined, engine, postgres, programs
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import UID, Role
 from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import UID, Role
 
 PROGRAM = programs.command("tools/top.py")
 # All that the superuser reads is audited: here, some thirty long lines at each refresh. As for

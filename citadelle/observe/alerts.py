@@ -14,8 +14,8 @@ from citadelle.clients import engine
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Role
-from citadelle.observe.maintenance import nodes_of
+from citadelle.model.topology.roles import Role
+from citadelle.observe.operations.maintenance_state import nodes_of
 
 # By the name that Alertmanager has for each way out.
 WAYS = {"email": "courriel", "webhook": "webhook"}

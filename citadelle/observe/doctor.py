@@ -11,7 +11,7 @@ from rich.markup import escape
 
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
-from citadelle.model.quoting import entry, identifier
+from citadelle.model.parsing.quoting import entry, identifier
 from citadelle.observe.snapshot import Status
 from citadelle.observe.vitals import Row, Vitals
 

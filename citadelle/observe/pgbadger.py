@@ -20,8 +20,8 @@ from citadelle.clients import streams
 from citadelle.clients.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import UID, Role
-from citadelle.observe import trace
+from citadelle.model.topology.roles import UID, Role
+from citadelle.observe import trail
 
 # What pgBadger reads of a line: names, then texts.
 NAMES = ("user", "dbname", "application_name", "remote_host", "backend_type")
@@ -38,7 +38,7 @@ SLICE = re.compile(r"\['(.*?)', (\d+(?:\.\d+)?)\]")
 # PgBouncer ends application_name with the client's port: each connection would be an application.
 CLIENT_PORT = re.compile(r"( - \S+):\d+$")
 SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute)")
-AUDITED = f'"file_name":"{trace.SOURCE}"'.encode()
+AUDITED = f'"file_name":"{trail.SOURCE}"'.encode()
 OPTIONS = (
     *("--format=jsonlog", "--extension=html", "--outfile=-", "--quiet", "--title=Citadelle (UTC)"),
     # Its formatter would part the entities.
@@ -63,7 +63,7 @@ class Counts:
 
 def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
     """Yield a node's log since a moment, for one database or all; the node may be stopped."""
-    reader = trace._reader(cluster, node, start, '"timestamp"')
+    reader = trail._reader(cluster, node, start, '"timestamp"')
     with streams.command(reader) as stream:
         yield from entries(stream, start, database)
 

@@ -11,13 +11,13 @@ from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbouncer, postgres
-from citadelle.model import pools
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import pools
 from citadelle.model.topology import Topology
 
 Row = dict[str, Any]
 
-# docker/announce/needs.c; a PostgreSQL of an earlier release has no such setting.
+# docker/extension/needs.c; a PostgreSQL of an earlier release has no such setting.
 NEEDS = """
 SELECT coalesce(json_agg(json_build_array(datname, rolname, application, kind, seconds)), '[]')
 FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)

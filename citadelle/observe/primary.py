@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
-from citadelle.databases.loader import LOADER
+from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
 
 LOOK_SECONDS, SHOWN = 6, 5

@@ -20,11 +20,11 @@ from citadelle.base.numbers import decimal, quantity, size
 from citadelle.clients.patroni import Member
 from citadelle.deploy import freshness, render
 from citadelle.deploy.containers import UNKNOWN
-from citadelle.model import quoting
 from citadelle.model.cluster import Cluster
-from citadelle.model.places import kind_of
+from citadelle.model.parsing import quoting
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
 from citadelle.observe import words
 from citadelle.observe.snapshot import Status
 

@@ -14,10 +14,10 @@ from citadelle.clients.engine import Container
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.patroni import Member
 from citadelle.deploy import containers
-from citadelle.model import rules_places
 from citadelle.model.topology import Topology
+from citadelle.model.validation import inventory_rules
 from citadelle.observe import diagnosis, words
-from citadelle.observe.maintenance import Maintenance
+from citadelle.observe.operations.maintenance_state import Maintenance
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
 # What a new replica cures.
@@ -168,7 +168,7 @@ class Status:
         """Return what will need somebody, in French: choices of places, refused clients, ends."""
         return [
             *([str(self.maintenance)] if self.maintenance else []),
-            *rules_places.warned(self.topology),
+            *inventory_rules.warned(self.topology),
             *self.held,
             *self.crowded,
             *backups.warnings(self.topology, self.saved),

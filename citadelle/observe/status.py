@@ -19,7 +19,8 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, freshness
 from citadelle.machines import hardening, survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis, fatal, maintenance, major, primary
+from citadelle.observe import diagnosis, fatal, primary
+from citadelle.observe.operations import maintenance_state, upgrade_state
 from citadelle.observe.snapshot import CLOSED, Status
 from citadelle.pki import overlap
 from citadelle.pki.site import service
@@ -40,7 +41,7 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     starting = [m.name for m in members if m.state == "starting"]
     voters, state = Etcd(cluster).members(), None
     with suppress(CitadelleError):  # etcd's own problems are told
-        state = maintenance.read(cluster) if any(one.healthy for one in voters) else None
+        state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
     return Status(
         maintenance=state,
         topology=cluster.topology,
@@ -114,7 +115,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
             *(line for found in roles for line in found.result()),
-            *major.warnings(cluster.home),
+            *upgrade_state.warnings(cluster.home),
             *drilled.warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *overlap.unfinished(cluster.home),

@@ -11,8 +11,8 @@ from typing import Any
 
 from citadelle.clients import engine, postgres
 from citadelle.databases import declared, state
-from citadelle.model import quoting
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 from citadelle.observe import pooling
 

@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES, certificates
+from citadelle.model.topology.certificate_specs import PLANES, certificates
 from citadelle.pki import checks, foreign, policy, store
 from citadelle.pki.checks import first_of_each
 from citadelle.pki.issuer import Issued, Issuer

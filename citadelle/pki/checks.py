@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
 
-from citadelle.model import inventory
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES, Certificate
+from citadelle.model.topology import certificate_specs
+from citadelle.model.topology.certificate_specs import PLANES, Certificate
 from citadelle.pki import policy, store
 from citadelle.pki.store import AUTHORITY, Kind, Problem, Stored
 
@@ -38,7 +38,7 @@ def read(cluster: Cluster, now: datetime | None = None) -> Disk:
         {plane: store.read(cluster.home, plane, AUTHORITY) for plane in PLANES},
         {
             c: store.read(cluster.home, c.plane, c.name)
-            for c in inventory.certificates(cluster.topology)
+            for c in certificate_specs.certificates(cluster.topology)
         },
     )
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from cryptography import x509
 
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import Certificate
 from citadelle.model.settings import Settings
+from citadelle.model.topology.certificate_specs import Certificate
 from citadelle.pki import policy, store
 from citadelle.pki.checks import Disk, authority_name
 from citadelle.pki.policy import Pair, Validity

@@ -19,7 +19,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES
+from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import foreign, policy, store
 from citadelle.pki.checks import authority_name
 from citadelle.pki.policy import Validity

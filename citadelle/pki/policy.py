@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from citadelle.model.inventory import Certificate
+from citadelle.model.topology.certificate_specs import Certificate
 
 # A container whose clock is a little late must accept a certificate just issued.
 CLOCK_SKEW = timedelta(minutes=5)

@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from succession.others import FAILURES, Etcd
+from failover.others import FAILURES, Etcd
 
 from monitor import slots
 from monitor.archive import Archive

@@ -14,7 +14,7 @@ from typing import Any
 from backup import wal_index
 from backup.timelines import Branch, lsn
 from backup.wal_index import SEGMENT_BYTES
-from succession.keys import Keys, encoded
+from failover.keys import Keys, encoded
 
 from monitor import repository
 from monitor.node import PGDATA, Node

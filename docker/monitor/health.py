@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from succession.keys import Keys, LeasedKey, read
+from failover.keys import Keys, LeasedKey, read
 
 from monitor.probe import PERIOD_SECONDS as PROBE_SECONDS
 from monitor.probe import Probe

@@ -17,7 +17,7 @@ from typing import Any
 
 import psycopg
 from backup.timelines import HISTORY, MOST_SKIPPED, Record, records
-from succession.keys import Keys, encoded, read
+from failover.keys import Keys, encoded, read
 
 from monitor import repository
 from monitor.node import PGDATA, Node

@@ -14,14 +14,14 @@ from typing import Any
 
 import psycopg
 import yaml
+from failover.others import tls
 from psycopg.conninfo import make_conninfo
 from psycopg.rows import DictRow, dict_row
-from succession.others import tls
 
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 PGDATA = Path("/var/lib/citadelle/pgdata")
 Connection = psycopg.Connection[DictRow]
-# By this name docker/announce/probe.c leaves the login out of the log.
+# By this name docker/extension/probe.c leaves the login out of the log.
 NAME = "citadelle-monitor"
 OPTIONS = (
     "-c search_path=pg_catalog -c synchronous_commit=local -c event_triggers=off"

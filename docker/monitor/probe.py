@@ -10,8 +10,8 @@ import time
 from typing import IO
 
 import psycopg
+from failover.others import PROBE_PASSED
 from psycopg.rows import DictRow
-from succession.others import PROBE_PASSED
 
 from monitor.node import PGDATA, Connection, Node
 

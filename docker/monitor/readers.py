@@ -9,8 +9,8 @@ import time
 from pathlib import Path
 
 import psycopg
+from failover.others import WAL_RECEIVED, touched_within
 from psycopg.rows import DictRow
-from succession.others import WAL_RECEIVED, touched_within
 
 from monitor.locks import Locks
 from monitor.node import PGDATA, Connection, Node

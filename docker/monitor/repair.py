@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from succession.keys import Keys, encoded, read
+from failover.keys import Keys, encoded, read
 
 if TYPE_CHECKING:
     from monitor.replica import Replica

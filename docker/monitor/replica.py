@@ -14,8 +14,8 @@ from pathlib import Path
 import psutil
 import psycopg
 from backup.timelines import Branch, forks, lsn
+from failover.others import touched_within
 from psycopg.rows import DictRow
-from succession.others import touched_within
 
 from monitor import repository
 from monitor.node import PGDATA, Node, control_data

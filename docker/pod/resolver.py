@@ -1,8 +1,8 @@
 """Keeps the packet filter on the current addresses of the servers that are given by name.
 
 ``load`` makes the table, ``once`` asks the DNS once, ``follow`` for ever. OUTSIDE_NAMES says what
-(citadelle/model/names.py). The table is apart from the container's own, which may be loaded again,
-and marks the packets that may leave.
+(citadelle/model/network/dns_names.py). The table is apart from the container's own, which may be
+loaded again, and marks the packets that may leave.
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ INITDB = frozenset({"--boot", "--check", "-O"})
 # Preloaded for PG_EXTENSIONS. patroni.yml names a new one before the container has its image.
 OPTIONAL = frozenset({"pg_cron", "timescaledb"})
 # For the directory, if there ever is one: libldap's settings, read at each login; and a domain that
-# is tried after its name, under which the engine knows the relay (citadelle/model/directory.py).
+# is tried after its name, under which the engine knows the relay
+# (citadelle/model/network/directory.py).
 DIRECTORY = {
     "LDAPCONF": "/etc/citadelle/ldap.conf",
     "LOCALDOMAIN": "relay.invalid",
@@ -70,7 +71,7 @@ def main(arguments: list[str]) -> None:
             subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
-            os.environ["LD_PRELOAD"] = str(libraries / "read_hook.so")  # docker/preload
+            os.environ["LD_PRELOAD"] = str(libraries / "read_hook.so")  # docker/extension/preload
     os.execv(PROGRAM, [sys.argv[0], *arguments])  # noqa: S606  # the same process: Patroni knows its number
 
 

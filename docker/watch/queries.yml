@@ -22,7 +22,7 @@ citadelle_logical_slot:
     - slot_name: {usage: LABEL, description: Name of the slot}
     - database: {usage: LABEL, description: Name of its database}
     - inactive_seconds: {usage: GAUGE, description: Time since a consumer last read it}
-# docker/announce/needs.c, which bounds the names of applications that a role can bring.
+# docker/extension/needs.c, which bounds the names of applications that a role can bring.
 citadelle_session_need:
   query: |
     SELECT d.datname, r.rolname AS usename, n.application, n.kind, n.count AS events

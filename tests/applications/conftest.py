@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from citadelle.base.workspace import ROOT
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.applications import _image, _server
 from tests.applications._applications import ALL, Application, Login
 from tests.applications._operator import succeed

@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 
 from citadelle import pki
-from citadelle.apply import removal
+from citadelle.apply import teardown
 from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, keeper, pgbackrest
@@ -72,7 +72,7 @@ def copied(cluster, kind):
 
 def burn(cluster):
     """Leave nothing of the cluster but its home's .env and certificates."""
-    removal.down(cluster)
+    teardown.down(cluster)
     machines = cluster.topology.machines
     for name in keeper.found(cluster.name, pki.fingerprint(cluster.home), machines):
         engine.cli.docker("rm", name)

@@ -8,14 +8,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import lifecycle, removal
+from citadelle.apply import bootstrap, teardown
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.observe import status
-from citadelle.recovery import aside, in_place
-from citadelle.recovery.copies import Copy, Request
+from citadelle.recovery.restore import in_place, side_copy
+from citadelle.recovery.restore.copies import Copy, Request
 from tests.backup._repository import PLACE, damaged, now, refused, segment_file, shell, sql, take
 from tests.busy._operations import succeed
 from tests.operator import argv, change_env, environment
@@ -57,7 +57,7 @@ def test_segment_is_named_with_the_last_moment(arena, batches, how):
         with damaged(arena, batches.file, how):
             said = refused(arena, *TABLE, batches.moment)
             assert batches.third in said
-            assert not aside.exists(arena)
+            assert not side_copy.exists(arena)
             succeed(arena, *TABLE, re.search(r'--to "(.+?)"', said)[1])
     finally:
         engine.cli.docker("restart", "--time=0", keeper)
@@ -73,7 +73,7 @@ def test_latest_does_not_stop_at_a_damaged_segment(arena, batches):
 
 def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches):
     """The same command goes on from the replay, and stops at the target, not past it."""
-    copy = aside.copy_of(arena)
+    copy = side_copy.copy_of(arena)
 
     def elsewhere():
         return None if copy.request() and batches.third in engine.logs(copy.name) else "pas encore"
@@ -100,14 +100,14 @@ def test_table_that_is_refused_keeps_its_copy_and_says_so(arena, batches):
     sql(arena, "DROP TABLE batches")
 
     assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
-    assert (rows_back(arena), aside.exists(arena)) == (400, False)
+    assert (rows_back(arena), side_copy.exists(arena)) == (400, False)
 
 
 def test_nothing_is_recreated_before_the_answer(arena, batches):
     """Although a change of .env waits."""
 
     def containers():
-        return {one["Id"] for one in engine.api.inspect("container", *removal.services(arena))}
+        return {one["Id"] for one in engine.api.inspect("container", *teardown.services(arena))}
 
     before = containers()
     change_env(arena.home, HAPROXY_IDLE_MINUTES="77")
@@ -177,7 +177,7 @@ def test_primary_that_does_not_start_leaves_a_way_back(arena, monkeypatch):
         patch.setattr(Copy, "wait", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(moment), print, Steps())
-    monkeypatch.setattr(lifecycle, "start_primary", Mock(side_effect=CitadelleError("non")))
+    monkeypatch.setattr(bootstrap, "start_primary", Mock(side_effect=CitadelleError("non")))
     with pytest.raises(CitadelleError, match=r"restore\.cancel"):
         in_place.run(arena, Request(moment), pytest.fail, Steps())
 

@@ -12,9 +12,9 @@ import pytest
 from citadelle.backup import backups
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, pgbackrest
+from citadelle.lab import restore_drill
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove import restoration
 
 A_WEEK_LATER = "cd /var/lib/pgbackrest/drill; rm -f found.json; touch --date='8 days ago' since"
 # Who restores, and who keeps what came out, each look every twenty seconds.
@@ -45,7 +45,7 @@ def spoilt(arena: Cluster) -> Iterator[Cluster]:
 
 def test_everything_comes_back(arena: Cluster) -> None:
     """But for what may be late; and `status` has no reason to complain."""
-    drill = restoration.run(arena, Steps())
+    drill = restore_drill.run(arena, Steps())
     print(drill)
 
     assert drill.problems == []
@@ -88,7 +88,7 @@ def test_repository_tries_its_backups_by_itself(arena: Cluster) -> None:
 
 def test_one_wrong_bit_is_found(spoilt: Cluster) -> None:
     """And told by `status` until a drill succeeds."""
-    drill = restoration.run(spoilt, Steps(), writing_seconds=1)
+    drill = restore_drill.run(spoilt, Steps(), writing_seconds=1)
 
     # Deciphered, decompressed or neither, depending on which byte it is.
     assert re.search("checksum|zst error|cipher header|unable to flush", drill.problems[0])
@@ -100,5 +100,5 @@ def test_drill_that_succeeds_ends_the_warning(arena: Cluster) -> None:
 
     A segment may end just after it, with whatever the drill did to clear up.
     """
-    assert restoration.run(arena, Archived(arena), writing_seconds=1).problems == []
+    assert restore_drill.run(arena, Archived(arena), writing_seconds=1).problems == []
     assert status.observe(arena).unfinished == []

@@ -10,8 +10,8 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import image_build, images
 from citadelle.observe import status
-from citadelle.recovery import aside, in_place
-from citadelle.recovery.copies import Request
+from citadelle.recovery.restore import in_place, side_copy
+from citadelle.recovery.restore.copies import Request
 from tests.backup._repository import burn, refused, sql, take
 from tests.busy._operations import succeed
 
@@ -59,7 +59,7 @@ def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
 
     succeed(arena, *task)
 
-    assert (sql(arena, "SELECT count(*) FROM exported"), aside.exists(arena)) == (1000, False)
+    assert (sql(arena, "SELECT count(*) FROM exported"), side_copy.exists(arena)) == (1000, False)
     assert "garde déjà des sauvegardes" in refused(arena, "backup.fetch", "--from", str(disk))
 
 

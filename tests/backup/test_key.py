@@ -12,10 +12,10 @@ from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
 from citadelle.deploy import delivery, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Role
-from citadelle.model.variables import Secret
-from citadelle.recovery import aside
-from citadelle.recovery.copies import Request
+from citadelle.model.parsing.variables import Secret
+from citadelle.model.topology.roles import Role
+from citadelle.recovery.restore import side_copy
+from citadelle.recovery.restore.copies import Request
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def locked(arena: Cluster) -> Iterator[Cluster]:
 def test_wrong_key_is_named(locked: Cluster) -> None:
     """Nothing is restored, nothing written; what to do is said."""
     with pytest.raises(CitadelleError, match=r"BACKUP_KEY de \.env : remettez"):
-        aside.bring(locked, Request(), Steps())
+        side_copy.bring(locked, Request(), Steps())
     with pytest.raises(CitadelleError, match="Sauvegarde impossible"):
         backups.take(locked, "incr", lambda _: None)
     found = repository.observe(locked.topology)

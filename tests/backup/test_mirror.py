@@ -19,8 +19,8 @@ from citadelle.clients import connect, engine
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.recovery import in_place
-from citadelle.recovery.copies import Request
+from citadelle.recovery.restore import in_place
+from citadelle.recovery.restore.copies import Request
 from tests.backup._repository import PLACE, burn, copied, shell
 from tests.confined import Confined, labels
 from tests.operator import change_env, invoke

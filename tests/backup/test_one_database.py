@@ -17,9 +17,9 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, declared, state
 from citadelle.model.cluster import Cluster
-from citadelle.recovery import aside, one_database
-from citadelle.recovery.copies import Request
-from citadelle.recovery.swap import Swap
+from citadelle.recovery.restore import one_database, side_copy
+from citadelle.recovery.restore.copies import Request
+from citadelle.recovery.restore.swap import Swap
 from tests.operator import invoke
 
 BASE, OWNER, PASSWORD = "DPI-Prod", "marie.dupont", secrets.token_hex(16)
@@ -51,7 +51,7 @@ def superuser(cluster: Cluster, sql: str) -> str:
 def back_to(cluster: Cluster, moment: datetime) -> None:
     """Do what the command does once it is confirmed."""
     one_database.run(cluster, Request(moment, base=BASE), lambda *_: None, Steps())
-    aside.drop(cluster)
+    side_copy.drop(cluster)
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +66,7 @@ def dpi(arena: Cluster) -> Iterator[Cluster]:
     run(cluster, CONTENTS)
     backups.take(cluster, "incr", lambda _: None)
     yield cluster
-    aside.drop(cluster)
+    side_copy.drop(cluster)
     for name in (*one_database.of(cluster, BASE).kept(), BASE):
         superuser(cluster, f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE);')
     file.write_text(before) if before else file.unlink()

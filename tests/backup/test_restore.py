@@ -11,20 +11,21 @@ from unittest.mock import Mock
 import psycopg
 import pytest
 
-from citadelle.apply import lifecycle, switchover
-from citadelle.apply.volumes import PGDATA, within
+from citadelle.apply import bootstrap
+from citadelle.apply.switchover import switchover
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.lab.load.ledger import Entry, WriteOutcome
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
+from citadelle.machines.data_volumes import PGDATA, within
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove.stress.ledger import Entry, WriteOutcome
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.recovery import aside, in_place
-from citadelle.recovery.copies import Copy, Request
+from citadelle.recovery.restore import in_place, side_copy
+from citadelle.recovery.restore.copies import Copy, Request
 
 # More than a pipe holds: a dump that is refused must end all the same.
 PATIENTS = "CREATE TABLE patients AS SELECT n AS dossier FROM generate_series(1, 100000) AS n"
@@ -76,9 +77,9 @@ def accident(arena: Cluster) -> Iterator[Accident]:
 @pytest.fixture(scope="class")
 def copy(arena: Cluster, accident: Accident) -> Iterator[Cluster]:
     """The data of the second before, beside the cluster."""
-    aside.bring(arena, Request(accident.before), Steps())
+    side_copy.bring(arena, Request(accident.before), Steps())
     yield arena
-    aside.drop(arena)
+    side_copy.drop(arena)
 
 
 def written(rows: str) -> dict[tuple[int, int], float]:
@@ -99,7 +100,7 @@ class TestBeside:
     def test_every_write_up_to_the_second_before(self, copy: Cluster, accident: Accident) -> None:
         """Those that were acknowledged are there, and none that came after."""
         s = copy.settings
-        found = written(aside.copy_of(copy).sql(ROWS, s.app_database, s.app_user))
+        found = written(side_copy.copy_of(copy).sql(ROWS, s.app_database, s.app_user))
 
         assert accident.wanted - found.keys() == set()
         assert len(accident.wanted) > WRITING_SECONDS * 50
@@ -107,15 +108,15 @@ class TestBeside:
 
     def test_application_enters_the_copy(self, copy: Cluster) -> None:
         """By TLS, on this machine, with the authority that it knows."""
-        place = {"host": "127.0.0.1", "port": str(aside.port(copy))}
+        place = {"host": "127.0.0.1", "port": str(side_copy.port(copy))}
         with psycopg.connect(**connect.parameters(copy, "rw") | place) as connection:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
 
     def test_table_comes_back(self, copy: Cluster) -> None:
         """Into the cluster that serves; a second time it is refused, and nothing changes."""
-        aside.take_back(copy, "public.patients")
+        side_copy.take_back(copy, "public.patients")
         with pytest.raises(CitadelleError, match="already exists"):
-            aside.take_back(copy, "public.patients")
+            side_copy.take_back(copy, "public.patients")
 
         with connect.connection(copy, "rw") as connection:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
@@ -129,7 +130,7 @@ class TestBeside:
 def test_moment_before_the_first_backup_is_refused(arena: Cluster) -> None:
     """Before anything is made, with the nearest."""
     with pytest.raises(CitadelleError, match="au plus près après"):
-        aside.bring(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
+        side_copy.bring(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
 
 
 def test_whole_cluster_goes_back(
@@ -144,9 +145,9 @@ def test_whole_cluster_goes_back(
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(accident.before), lambda _: None, Steps())
     with pytest.raises(CitadelleError, match="restauration est inachevée"):
-        lifecycle.up(arena)
+        bootstrap.up(arena)
     with monkeypatch.context() as interrupted:
-        interrupted.setattr(lifecycle, "start_primary", Mock(side_effect=KeyboardInterrupt))
+        interrupted.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             in_place.run(arena, Request(accident.before), pytest.fail, Steps())
 
@@ -195,13 +196,13 @@ def test_archives_go_on_after_it(arena: Cluster) -> None:
 
 def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
     """« We went back to yesterday, and need this morning »: it is found, as it was lived."""
-    aside.bring(arena, Request(accident.dropped), Steps())
-    copy, database = aside.copy_of(arena), arena.settings.app_database
+    side_copy.bring(arena, Request(accident.dropped), Steps())
+    copy, database = side_copy.copy_of(arena), arena.settings.app_database
     try:
         gone = copy.sql("SELECT to_regclass('public.patients') IS NULL;", database)
         found = written(copy.sql(ROWS, database, arena.settings.app_user))
     finally:
-        aside.drop(arena)
+        side_copy.drop(arena)
 
     assert gone.strip() == "t"
     assert max(found.values()) > accident.before.timestamp()

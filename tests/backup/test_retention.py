@@ -3,7 +3,7 @@
 import json
 
 from citadelle.deploy import images
-from citadelle.model.roles import UID, Role
+from citadelle.model.topology.roles import UID, Role
 from tests.backup._repository import PLACE, take
 from tests.confined import Confined
 

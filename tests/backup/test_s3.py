@@ -7,13 +7,13 @@ import pytest
 from citadelle.backup import backups, mirror, repository, vault
 from citadelle.base.progress import Steps
 from citadelle.clients import connect
+from citadelle.lab.load.ledger import WriteOutcome
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove.stress.ledger import WriteOutcome
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.recovery import in_place
-from citadelle.recovery.copies import Request
+from citadelle.recovery.restore import in_place
+from citadelle.recovery.restore.copies import Request
 from tests.backup import _minio
 from tests.backup._repository import burn, copied, now, refused, take
 from tests.busy._operations import succeed

@@ -2,8 +2,8 @@
 
 from citadelle.clients import postgres
 from citadelle.deploy import containers as deployed
-from citadelle.prove.chaos import containers
-from citadelle.prove.chaos.fault import Fault
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.fault import Fault
 from tests.operator import invoke
 
 # Only so that a command that hangs ends the test.

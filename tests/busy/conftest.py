@@ -2,10 +2,10 @@
 
 import pytest
 
+from citadelle.lab.faults import report, run
+from citadelle.lab.faults.fault import Field
+from citadelle.lab.load import mixed_databases
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import report, run
-from citadelle.prove.chaos.fault import Field
-from citadelle.prove.mixed import databases
 from tests.arena import raised
 
 
@@ -19,7 +19,7 @@ def arena():
 @pytest.fixture(scope="module")
 def mixed(arena):
     """The same with the workload's databases; an earlier module may have changed ``.env``."""
-    with databases.provisioned(Cluster.load(arena.home)) as found:
+    with mixed_databases.provisioned(Cluster.load(arena.home)) as found:
         yield found
 
 

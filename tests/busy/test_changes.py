@@ -9,17 +9,17 @@ import pytest
 from dotenv import dotenv_values
 
 from citadelle import pki
-from citadelle.apply import planning
+from citadelle.apply.plan import planner
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import engine, volumes
 from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
+from citadelle.lab.faults import run
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.faults.fault import Field
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import run
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.chaos.fault import Field
 from tests.busy._operations import COMMAND_SECONDS, shown, starts, succeed
 from tests.operator import change_env, invoke, started
 from tests.probes import audit
@@ -102,7 +102,7 @@ def test_drift_is_told_and_undone(cluster):
 
     assert "s'écarte" in succeed(cluster, "status")
     succeed(cluster, "up")
-    assert (planning.make(cluster).actions, starts(cluster)) == ([], before)
+    assert (planner.make(cluster).actions, starts(cluster)) == ([], before)
 
 
 def test_older_workstation_is_refused(cluster, tmp_path):

@@ -6,15 +6,16 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from citadelle.apply import listeners, planning
+from citadelle.apply import served_certificates
+from citadelle.apply.plan import planner
 from citadelle.backup import repository
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
+from citadelle.lab.faults import drills, run
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove.chaos import drills, run
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
 from tests.busy._operations import felt, operation, shown, starts, succeed
 from tests.operator import change_env
 
@@ -53,7 +54,9 @@ def test_reload_cuts_nobody(mixed, under_load):
     assert (outcome.pooled.errors, outcome.direct.errors) == ({}, {})
     assert shown(cluster, "work_mem") == {"9MB"}
     assert "work_mem = 9MB" in said[0]
-    assert [p for c in cluster.topology.containers if (p := listeners.outdated(cluster, c))] == []
+    assert [
+        p for c in cluster.topology.containers if (p := served_certificates.outdated(cluster, c))
+    ] == []
 
 
 def test_rolling_change(mixed, under_load):
@@ -69,7 +72,7 @@ def test_rolling_change(mixed, under_load):
     assert outcome.failures() == []
     assert outcome.pooled.errors == felt(outcome, "transaction").errors == {}
     assert shown(cluster, "wal_buffers") == {"6MB"}
-    assert planning.make(Cluster.load(cluster.home)).actions == []
+    assert planner.make(Cluster.load(cluster.home)).actions == []
 
 
 def test_point_in_time_restore(mixed):
@@ -95,7 +98,7 @@ def test_point_in_time_restore(mixed):
         rw.execute("DROP TABLE stays")
     assert status.observe(cluster).problems() == []
     # The replay's own parameters are not left in force.
-    assert planning.make(Cluster.load(cluster.home)).actions == []
+    assert planner.make(Cluster.load(cluster.home)).actions == []
 
 
 def test_site_lost_then_back(mixed):

@@ -6,8 +6,8 @@ import pytest
 from citadelle.backup import backups
 from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.prove.mixed import verdict, workload
-from citadelle.prove.mixed.databases import BATCHES
+from citadelle.lab.load import mixed_verdict, mixed_workload
+from citadelle.lab.load.mixed_databases import BATCHES
 
 pytestmark = pytest.mark.disruptive
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.disruptive
 def test_lost_commit_and_missing_segment(mixed):
     """An acknowledged commit is deleted, and a segment taken out of the repository."""
     cluster = mixed.cluster
-    with workload.running(mixed) as running:
+    with mixed_workload.running(mixed) as running:
         bulk = next(client for client in running.clients if client.kind.name == "bulk")
         with psycopg.connect(**mixed.parameters(BATCHES, "rw")) as connection:
             connection.execute("DELETE FROM commits WHERE id = %s", [min(bulk.acknowledged.copy())])
@@ -39,10 +39,10 @@ def test_replica_that_replays_nothing(mixed, monkeypatch):
     try:
         backups.flush(cluster)
         with monkeypatch.context() as impatient:
-            impatient.setattr(verdict, "STALLED_SECONDS", 2)
-            (problem,) = verdict.replication(cluster)
+            impatient.setattr(mixed_verdict, "STALLED_SECONDS", 2)
+            (problem,) = mixed_verdict.replication(cluster)
     finally:
         engine.cli.docker("unpause", cluster.topology.container(node))
 
     assert f"dernier état : {node} " in problem
-    assert verdict.replication(cluster) == []
+    assert mixed_verdict.replication(cluster) == []

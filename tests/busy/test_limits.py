@@ -3,10 +3,9 @@
 import psycopg
 import pytest
 
-from citadelle.prove.chaos import faults_pressure
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.mixed import clients
-from citadelle.prove.mixed.databases import BATCHES
+from citadelle.lab.faults.catalogue import named, pressure
+from citadelle.lab.load import mixed_clients
+from citadelle.lab.load.mixed_databases import BATCHES
 from tests.busy._operations import felt, operation
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -16,12 +15,14 @@ def insert(mixed, megabytes):
     """Load so much in one statement."""
     with psycopg.connect(**mixed.parameters(BATCHES, "rw"), autocommit=True) as connection:
         connection.execute("CREATE TABLE IF NOT EXISTS large (LIKE staging)")
-        connection.execute(clients.BURST.replace("staging", "large"), [megabytes * 1000])
+        connection.execute(mixed_clients.BURST.replace("staging", "large"), [megabytes * 1000])
 
 
 def test_report_finishes(under_load):
     """Without any fault."""
-    outcome = under_load(operation("rien", lambda _: None, hold_seconds=clients.REPORT_SECONDS))
+    outcome = under_load(
+        operation("rien", lambda _: None, hold_seconds=mixed_clients.REPORT_SECONDS)
+    )
     report = felt(outcome, "report")
 
     assert outcome.failures() == []
@@ -42,7 +43,7 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
         *named("processeur-affame", "replica-sourd", "rapport-bloquant"),
         *(
             pytest.param(fault, marks=pytest.mark.variant)
-            for fault in (*faults_pressure.FAULTS, *named("pod-tue-apres-chargement"))
+            for fault in (*pressure.FAULTS, *named("pod-tue-apres-chargement"))
             if fault.name != "processeur-affame"
         ),
     ],

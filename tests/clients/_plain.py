@@ -10,10 +10,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.clients import engine
 from citadelle.databases import accounts
 from citadelle.deploy import images
-from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import Certificate
-from citadelle.model.roles import UID, Role
+from citadelle.model.parsing import passwords
+from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.roles import UID, Role
 from tests.confined import Confined, labels
 from tests.probes import minted
 

@@ -13,8 +13,8 @@ from functools import cache
 import pytest
 
 from citadelle.deploy import image_build
-from citadelle.model import pools
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import pools
 from tests.clients import _differences, _readme
 from tests.clients._drivers import PACKAGED, PROGRAMS, PSYCOPG, Driver, work
 from tests.clients._plain import Plain

@@ -6,8 +6,8 @@ from dotenv import dotenv_values
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.model.env_file import SECRETS
-from citadelle.model.variables import Secret
+from citadelle.model.env.env_file import SECRETS
+from citadelle.model.parsing.variables import Secret
 
 WRITE = "CREATE TABLE patients AS SELECT n, 'é' || n AS nom FROM generate_series(1, 50000) AS n"
 READ = "SELECT count(*), md5(string_agg(nom, ',' ORDER BY n)) FROM patients"

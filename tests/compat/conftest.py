@@ -9,7 +9,7 @@ import pytest
 from dotenv import dotenv_values
 
 from citadelle.base.workspace import ROOT, Home
-from citadelle.prove import sandbox
+from citadelle.lab import sandbox
 from tests.operator import change_env, environment
 
 PURPOSE = "compat"

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle.clients.confined import owned
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
 from tests.compat.conftest import PURPOSE
 

@@ -9,7 +9,7 @@ import pytest
 from citadelle.backup import vault
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.variables import Secret
+from citadelle.model.parsing.variables import Secret
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql
 from tests.resilience._clients import served
 

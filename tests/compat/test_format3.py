@@ -8,9 +8,9 @@ import pytest
 
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.model import places
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
+from citadelle.model.topology import inventory
 from tests.compat._data import READ, WRITE, account, secrets, sql
 from tests.probes.slots import consuming
 from tests.site import _loops
@@ -44,7 +44,7 @@ def described(described, disk):
     """Before the release's first `up`."""
     home, disks = described.home, {"disks": {"data": str(disk), "wal": str(disk)}}
     home.databases.write_text(FILE)
-    home.machines.write_text(places.fill(home.machines.read_text(), {"pg1": disks}))
+    home.machines.write_text(inventory.fill(home.machines.read_text(), {"pg1": disks}))
     return described
 
 

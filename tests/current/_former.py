@@ -12,7 +12,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import UID, Role
+from citadelle.model.topology.roles import UID, Role
 from tests.confined import Confined, labels
 from tests.probes.network import bridge
 

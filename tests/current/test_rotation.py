@@ -10,21 +10,23 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle import pki
-from citadelle.apply import pause, planning, rotation
-from citadelle.apply.node_restart import Roll
+from citadelle.apply import rotation
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import planner
+from citadelle.apply.switchover import pause
 from citadelle.clients import etcd_users
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
+from citadelle.lab.faults import run
+from citadelle.lab.load.result import Result
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import PLANES
-from citadelle.model.variables import Secret
+from citadelle.model.parsing.variables import Secret
+from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.observe import status
 from citadelle.pki import overlap, store
 from citadelle.pki.overlap import Stage
-from citadelle.prove.chaos import run as chaos
-from citadelle.prove.stress.result import Result
 from tests.resilience._clients import served
 
 # How long clients keep a connection: each roll waits for it at both poolers.
@@ -104,5 +106,5 @@ def test_nothing_is_left_to_do(arena: Cluster, rotated: Rotated) -> None:
     cluster = Cluster.load(arena.home)
 
     assert status.observe(cluster).problems() == []
-    assert planning.make(cluster).actions == []
-    assert chaos.alerts(cluster, rotated.start) == {}
+    assert planner.make(cluster).actions == []
+    assert run.alerts(cluster, rotated.start) == {}

@@ -8,17 +8,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
+from citadelle.lab import restore_drill
+from citadelle.lab.load import load
 from citadelle.model.cluster import Cluster
-from citadelle.observe import major, status
-from citadelle.prove import restoration
-from citadelle.prove.stress import load
-from citadelle.recovery import freshen, rehearsal, relaunch, upgrade
+from citadelle.observe import status
+from citadelle.observe.operations import upgrade_state
+from citadelle.recovery.upgrade import rehearsal, reindex, relaunch, upgrade
 from tests.resilience._clients import served
 
 # As long as the clients' load lasts: who comes while all wait has the time of a login.
@@ -80,7 +81,7 @@ def filled(arena: Cluster) -> Iterator[tuple[object, ...]]:
     with connect.connection(arena, "rw") as connection:
         connection.execute(FILL)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(major.FIXED, "18", 0)
+        patch.setitem(upgrade_state.FIXED, "18", 0)
         yield read(arena)
 
 
@@ -109,7 +110,7 @@ def test_version_changes_under_load(
     assert (writers.result.verdict.lost, writers.result.verdict.phantom) == (0, 0)
     assert read(arena) == (*filled[:-1], 18)
     assert status.observe(after).problems() == []
-    assert restoration.run(after, Steps(), writing_seconds=1).problems == []
+    assert restore_drill.run(after, Steps(), writing_seconds=1).problems == []
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
@@ -120,7 +121,7 @@ def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[objec
     run = partial(postgres.run_sql, cluster.topology, str(Patroni(cluster).leader()))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(collations, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
-        indexes, others = freshen.run(lambda sql, name: run(sql, database=name), print)
+        indexes, others = reindex.run(lambda sql, name: run(sql, database=name), print)
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE pieges")
 
@@ -136,14 +137,14 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DELETE FROM dossiers")
     with pytest.MonkeyPatch.context() as cut:
-        cut.setattr(lifecycle, "start_primary", Mock(side_effect=KeyboardInterrupt))
+        cut.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             upgrade.back(cluster, Steps())
     with pytest.raises(CitadelleError, match="invoke upgrade --back"):
-        lifecycle.up(Cluster.load(arena.home))
+        bootstrap.up(Cluster.load(arena.home))
     upgrade.back(Cluster.load(arena.home), Steps())
 
     after = Cluster.load(arena.home)
     assert read(arena) == filled
     assert status.observe(after).problems() == []
-    assert restoration.run(after, Steps(), writing_seconds=1).problems == []
+    assert restore_drill.run(after, Steps(), writing_seconds=1).problems == []

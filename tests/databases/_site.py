@@ -5,8 +5,9 @@ import psycopg
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, declared
-from citadelle.model import env, quoting
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import quoting
 from tests.operator import invoke
 
 SUFFIXES = {"pooled": "", "pooled_ro": "_ro", "pooled_session": "_session"}

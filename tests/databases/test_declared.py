@@ -7,7 +7,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from citadelle.prove.audit import hba, roles, trail
+from citadelle.audit.controls import hba, roles, trail
 from tests.busy._operations import starts
 
 ODD = 'l\'été "24" $$ \\x:y'

@@ -7,7 +7,7 @@ import json
 import psycopg
 import pytest
 
-from citadelle.prove.audit import people
+from citadelle.audit.controls import people
 from tests.current import _former
 from tests.operator import invoke, started
 from tests.probes import audit

@@ -10,7 +10,7 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import pgbouncer
 from citadelle.clients.prometheus import Prometheus
-from citadelle.model import pools
+from citadelle.model.network import pools
 from tests.operator import invoke
 from tests.watch import _browser
 

@@ -10,11 +10,11 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from citadelle.apply import readiness
+from citadelle.audit.controls import replication, roles
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
-from citadelle.model.quoting import literal
-from citadelle.prove.audit import replication, roles
+from citadelle.model.parsing.quoting import literal
 from tests.current import _former
 
 SECONDS = 180

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from citadelle.audit.controls import parameters, roles
+from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
-from citadelle.prove.audit import parameters, roles
-from citadelle.prove.audit.reads import fresh
 from tests.operator import change_env
 
 FILE = "databases: {mesures: {extensions: [pg_cron, pg_partman, timescaledb]}}"

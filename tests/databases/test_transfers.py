@@ -17,7 +17,8 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, dropping, transfer
+from citadelle.databases import declared, dropping
+from citadelle.databases.dump import transfer
 from citadelle.databases.source import Source
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
+from citadelle.audit.controls import CONTROLS
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
 from citadelle.databases import extensions
 from citadelle.model.catalog import Extension
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.prove.audit.controls import CONTROLS
 
 MANY_ROWS = 100_000
 PROGRAM_SECONDS = 120

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.clients import connect, engine
+from citadelle.lab.bench import run, workloads
+from citadelle.lab.bench.result import Measure
+from citadelle.lab.bench.workloads import BenchPlan
 from citadelle.model.cluster import Cluster
-from citadelle.prove.bench import plan, run
-from citadelle.prove.bench.plan import BenchPlan
-from citadelle.prove.bench.result import Measure
 
 # Minutes of pgbench: on demand (« nox -s e2e -- -m slow »).
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ def test_every_measure_has_a_rate(usual: Run) -> None:
 @pytest.mark.parametrize("path", ON_THE_WAY)
 def test_processor_time_is_where_the_path_goes(usual: Run, path: str) -> None:
     """Each component on the way works more for a query than when it is not on the way."""
-    short = {m.path: m.cpu for m in usual.measures if m.workload == plan.SHORT.name}
+    short = {m.path: m.cpu for m in usual.measures if m.workload == workloads.SHORT.name}
 
     assert short[path]["primaire"] > 1
     assert short[path]["client"] > 1

@@ -14,8 +14,8 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
-from citadelle.model.networks import NETWORKS
 from citadelle.model.topology import Topology
+from citadelle.model.topology.networks import NETWORKS
 from tests.laboratory import NAMES, PG
 from tests.objects import named
 from tests.operator import change_env, invoke

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from citadelle.airgap import minisign
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests import operator
 from tests.machine import PLUGGED, Machine
 from tests.machines._laboratory import Laboratory

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.airgap import minisign
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.engine import _bundles, _testing
 from tests.engine._bundles import DIST, KEY, PURPOSE, STATE
 from tests.machine import Machine

@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.deploy import bundled, debian, images, shipping
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import HERE
+from citadelle.model.topology.machine import HERE
 from tests.engine import _bundles, _testing
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
 from tests.machine import Machine

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
+from citadelle.audit.run import FAILURES
 from citadelle.base.progress import wait_until
 from citadelle.clients import tunnel
 from citadelle.deploy import debian, images
-from citadelle.prove.audit.run import FAILURES
 from tests.engine import _bundles
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
 from tests.machine import Machine

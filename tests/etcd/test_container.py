@@ -9,8 +9,8 @@ import pytest
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
-from citadelle.model.inventory import ETCD_PEER_NAME
 from citadelle.model.topology import Topology
+from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME
 from tests.conftest import Containers
 from tests.laboratory import ETCD
 from tests.probes import kernel

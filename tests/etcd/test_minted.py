@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import ETCD_PEER_NAME
+from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME
 from tests.probes import minted, tls
 
 PEERS = tls.named("etcd-peer")

@@ -10,8 +10,8 @@ import pytest
 from citadelle.clients import etcd, etcd_users
 from citadelle.clients.etcd_users import PATRONI_ROLE
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
 from citadelle.model.topology import Topology
+from citadelle.model.topology.credentials import PATRONI_USER
 from tests.probes.etcd import DENIED, Caller, key
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.model.endpoints import Endpoint
 from citadelle.model.topology import Topology
+from citadelle.model.topology.endpoints import Endpoint
 from tests.laboratory import HAPROXY
 
 Connect = Callable[..., psycopg.Connection[Any]]

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.workspace import Home
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.probes.network import bridge
 
 

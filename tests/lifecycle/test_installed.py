@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from citadelle import pki
-from citadelle.apply import removal
+from citadelle.apply import teardown
 from citadelle.base.workspace import Home
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
@@ -37,8 +37,8 @@ def site(installed, tmp_path_factory):
     finally:
         if (home.pki / "server" / "ca.crt").is_file():
             marks = Cluster.load(home).name, pki.fingerprint(home)
-            removal.destroy(*marks)
-            removal.remove_images(*marks)
+            teardown.destroy(*marks)
+            teardown.remove_images(*marks)
 
 
 def test_cluster_serves(installed, site):

@@ -12,8 +12,8 @@ from string import Template
 import pytest
 
 from citadelle.clients.patroni import Patroni
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests import tutorial
 from tests.objects import named
 from tests.operator import invoke

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from citadelle.apply import lifecycle
+from citadelle.apply import bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
@@ -20,13 +20,13 @@ from citadelle.clients import connect, engine, pgbouncer, volumes
 from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
+from citadelle.lab import sandbox
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
 from citadelle.machines import preflight
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove import sandbox
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
 from tests.confined import labels
 from tests.objects import named
 from tests.operator import argv, environment, invoke
@@ -71,7 +71,7 @@ def interrupt(home: Home, step: str) -> int:
 
 def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
     """The next one does not take the missing members of etcd for newcomers."""
-    lifecycle.have_images(cluster, Steps())
+    bootstrap.have_images(cluster, Steps())
     compose.write(cluster)
     engine.cli.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
     assert preflight.with_data(cluster) == {"etcd1"}

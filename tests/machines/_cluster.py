@@ -16,8 +16,9 @@ from citadelle.base.workspace import Home
 from citadelle.clients import sudo, tunnel
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import prepare
-from citadelle.model import env, env_file
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file
 from citadelle.observe import status
 from tests import operator
 from tests.machines._laboratory import Laboratory

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from citadelle.clients.postgres import CANCEL_REQUEST, SSL_REQUEST
-from citadelle.prove.wire import packets
-from citadelle.prove.wire.streams import Stream, Streams
+from citadelle.lab.wire import packets
+from citadelle.lab.wire.streams import Stream, Streams
 from tests.machine import child
 
 # A pcap file (pcap-savefile(5)); promiscuous, the bridge also shows what it only forwards.

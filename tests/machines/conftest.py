@@ -9,10 +9,10 @@ import pytest
 
 from citadelle import pki
 from citadelle.base.progress import wait_until
+from citadelle.lab import sandbox
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Machine
-from citadelle.prove import sandbox
+from citadelle.model.topology.machine import Machine
 from tests import operator
 from tests.machines._cluster import (
     BACK_SECONDS,

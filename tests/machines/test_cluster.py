@@ -18,13 +18,13 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.confined import owned
 from citadelle.clients.prometheus import Prometheus
-from citadelle.model import flows
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
+from citadelle.lab.wire.canaries import PROXY_V2, Needles
 from citadelle.model.cluster import Cluster
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.prove.wire.needles import PROXY_V2, Needles
-from citadelle.recovery import in_place
-from citadelle.recovery.copies import Request
+from citadelle.model.network import flows
+from citadelle.recovery.restore import in_place
+from citadelle.recovery.restore.copies import Request
 from tests import operator
 from tests.machines import _wire
 from tests.machines._cluster import BACK_SECONDS, STEADY_SECONDS, invoke

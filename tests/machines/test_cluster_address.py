@@ -16,16 +16,16 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import etcd_leader
+from citadelle.apply.nodes import etcd_leader
+from citadelle.audit.controls.vip import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
 from citadelle.deploy import containers
-from citadelle.model import vip
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import UID, Role
+from citadelle.model.network import vip
+from citadelle.model.topology.roles import UID, Role
 from citadelle.observe import status
-from citadelle.prove.audit.reads import fresh
-from citadelle.prove.audit.vip import CONTROLS
 from tests.machines._cluster import BACK_SECONDS, invoke, open_firewalls, primary, problems
 from tests.machines._laboratory import NETWORK, OPERATOR, Laboratory
 from tests.machines._server import Server

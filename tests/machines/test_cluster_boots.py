@@ -10,12 +10,12 @@ from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.lab.faults import report, run
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
+from citadelle.lab.load import mixed_databases
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
 from citadelle.observe.snapshot import NO_STANDBY
-from citadelle.prove.chaos import report, run
-from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
-from citadelle.prove.mixed import databases
 from tests import operator
 from tests.busy._operations import operation
 from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
@@ -27,7 +27,7 @@ SERVERS = ("srv1", "srv2", "srv3")
 @pytest.fixture(scope="module")
 def under_load(cluster):
     """Do some work under the mixed workload: nothing is lost, and the cluster ends healthy."""
-    with databases.provisioned(Cluster.load(cluster.home)) as mixed:
+    with mixed_databases.provisioned(Cluster.load(cluster.home)) as mixed:
 
         def play(name, work):
             fault = operation(name, lambda _: work(), deadline_seconds=REBUILD_SECONDS)

@@ -5,8 +5,8 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
+from citadelle.lab.faults import run
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import run
 from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
 from tests.machines._laboratory import OPERATOR
 

@@ -9,17 +9,17 @@ from __future__ import annotations
 import pytest
 
 from citadelle import pki
-from citadelle.apply import etcd_leader, join
+from citadelle.apply.nodes import etcd_leader, join
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.recovery import failback, promote
+from citadelle.recovery.dr import failback, promote
 from tests.machines._cluster import (
     BACK_SECONDS,
     RESERVE,

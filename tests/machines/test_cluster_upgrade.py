@@ -11,9 +11,9 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.observe import major
-from citadelle.recovery import upgrade
-from citadelle.recovery.pg_upgrade import Files
+from citadelle.observe.operations import upgrade_state
+from citadelle.recovery.upgrade import upgrade
+from citadelle.recovery.upgrade.pg_upgrade import Files
 from tests.current.test_upgrade import AS_BEFORE
 from tests.machines._cluster import BACK_SECONDS, primary, problems
 from tests.machines._laboratory import Laboratory
@@ -30,7 +30,7 @@ def old(cluster: Cluster) -> Iterator[Cluster]:
     for database in ("postgres", "template1", found.settings.app_database):
         postgres.run_sql(found.topology, "pg1", AS_BEFORE, database=database)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(major.FIXED, "18", 0)
+        patch.setitem(upgrade_state.FIXED, "18", 0)
         yield found
 
 

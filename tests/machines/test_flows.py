@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 
 from citadelle.machines import matrix, reach
-from citadelle.model.firewall import Entrance
-from citadelle.model.located import Machine
+from citadelle.model.network.firewall import Entrance
+from citadelle.model.topology.machine import Machine
 from tests.machines._laboratory import Laboratory
 
 PORT = 12379

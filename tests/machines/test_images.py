@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import shipping
-from citadelle.model.located import Located, Machine
+from citadelle.model.topology.machine import Located, Machine
 
 NAME = "citadelle-essai/image:1"
 

@@ -8,7 +8,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, sudo, tunnel
 from citadelle.machines import prepare, survey
-from citadelle.model.located import Located
+from citadelle.model.topology.machine import Located
 from tests.machines._cluster import reinstall
 from tests.machines._server import ACCOUNT, PASSWORD
 

@@ -9,7 +9,7 @@ import yaml
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.engine import compose
-from citadelle.model.located import Located
+from citadelle.model.topology.machine import Located
 
 PROJECT = "citadelle-boucle"
 IMAGE = f"{PROJECT}/sh:1"

@@ -12,10 +12,10 @@ from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.fault import Field
+from citadelle.lab.load.result import Result
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import containers
-from citadelle.prove.chaos.fault import Field
-from citadelle.prove.stress.result import Result
 from tests.laboratory import PG
 from tests.operator import change_env, invoke
 

@@ -11,10 +11,10 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, pgbouncer
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.result import Result
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.result import Result
-from citadelle.prove.stress.run import running
 from tests.laboratory import HAPROXY, PGBOUNCER
 from tests.multidc._sites import Sites, answered_last, steady
 from tests.probes import frontends

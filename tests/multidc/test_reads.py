@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.lab.faults import processes
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import processes
 from tests.laboratory import HAPROXY
 from tests.multidc._sites import Sites, changed
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 import pytest
 
+from citadelle.lab.faults import containers
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.result import Result
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.prove.chaos import containers
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.result import Result
-from citadelle.prove.stress.run import running
 from tests.arena import raised
 from tests.laboratory import PG
 from tests.multidc._sites import Sites, answered_last, steady, wait_primary

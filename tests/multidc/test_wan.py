@@ -10,10 +10,10 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace
+from citadelle.lab.wan import lab, line
+from citadelle.lab.wan.link import Link
+from citadelle.lab.wan.state import CUT, Placed, State
 from citadelle.model.cluster import Cluster
-from citadelle.prove.wan import lab, line
-from citadelle.prove.wan.link import Link
-from citadelle.prove.wan.state import CUT, Placed, State
 from tests.laboratory import HAPROXY, PG
 from tests.multidc._line import CONNECT_SECONDS, Ends, Measured
 

@@ -6,9 +6,9 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import etcd
+from citadelle.lab.wan import lab, steady
+from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
-from citadelle.prove.wan import lab, steady
-from citadelle.prove.wan.link import Link
 
 SLOW = Link(latency_ms=80, jitter_ms=20, loss_percent=2)
 # `invoke prove.wan` runs longer.

@@ -13,7 +13,7 @@ import pytest
 
 from citadelle.airgap import minisign
 from citadelle.base.workspace import ROOT
-from citadelle.prove import sandbox
+from citadelle.lab import sandbox
 from tests import operator
 from tests.machine import PLUGGED, Machine
 

@@ -5,12 +5,12 @@ import shutil
 import pytest
 
 from citadelle import pki
-from citadelle.apply import removal
+from citadelle.apply import teardown
 from citadelle.clients import engine
 from citadelle.deploy import images
+from citadelle.lab import sandbox
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.authority import Site as Authority
 from tests.backup import _minio
 from tests.databases._site import Site
@@ -88,7 +88,7 @@ def prepared(lab, described, authority, tmp_path_factory):
     invoke(described, "machines.prepare", "--yes")
     yield described
     images.EDITION.write_text(edition)
-    removal.remove_images(described.name, pki.fingerprint(described.home))
+    teardown.remove_images(described.name, pki.fingerprint(described.home))
 
 
 @pytest.fixture(scope="session")

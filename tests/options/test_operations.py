@@ -7,17 +7,17 @@ from itertools import count
 import psycopg
 import pytest
 
-from citadelle.apply.volumes import PGDATA
 from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import slots
 from citadelle.deploy import containers, images
+from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
-from citadelle.model.disks import WAL
-from citadelle.model.variables import Secret
-from citadelle.recovery import failback, promote
+from citadelle.model.parsing.variables import Secret
+from citadelle.model.topology.disk_layout import WAL
+from citadelle.recovery.dr import failback, promote
 from tests.backup._repository import copied
 from tests.machines._cluster import BACK_SECONDS, primary
 from tests.options.conftest import ADDRESS, BUCKET

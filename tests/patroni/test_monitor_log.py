@@ -1,4 +1,4 @@
-"""docker/announce/probe.c leaves the monitor's logins out of the log, and nobody else's."""
+"""docker/extension/probe.c leaves the monitor's logins out of the log, and nobody else's."""
 
 from datetime import UTC, datetime
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.databases import accounts
-from citadelle.model.credentials import BACKUP_ROLE
 from citadelle.model.topology import Topology
+from citadelle.model.topology.credentials import BACKUP_ROLE
 from tests.probes import postgres
 
 POWERS = ["rolsuper", "rolcreaterole", "rolcreatedb", "rolreplication", "rolbypassrls"]

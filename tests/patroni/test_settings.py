@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.audit.control import Control
+from citadelle.audit.controls.parameters import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.prove.audit.control import Control
-from citadelle.prove.audit.parameters import CONTROLS
-from citadelle.prove.audit.reads import fresh
 from tests.laboratory import PG
 from tests.probes import postgres
 

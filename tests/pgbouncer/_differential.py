@@ -209,7 +209,7 @@ class Play:
             text = draw.choice(STATEMENTS)
             got = (twins.extended if kind == "extended" else twins.query)(text)
             if text.startswith("CREATE TEMP TABLE t ") and not got.error:
-                # PostgreSQL does so for its first temporary table only (announce/temporary.c).
+                # PostgreSQL does so for its first temporary table only (extension/temporary.c).
                 twins.direct.query("DISCARD PLANS")
         if twins.status == "I":
             twins.query(STATE)

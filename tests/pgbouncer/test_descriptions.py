@@ -1,4 +1,4 @@
-"""No value is read or written with a stale description (docker/announce/statements.c)."""
+"""No value is read or written with a stale description (docker/extension/statements.c)."""
 
 import contextlib
 import struct

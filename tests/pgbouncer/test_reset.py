@@ -1,4 +1,4 @@
-"""PostgreSQL resets a pooled session itself (docker/announce/reset.c), however a transaction ends.
+"""PostgreSQL resets a pooled session itself (docker/extension/reset.c), however a transaction ends.
 
 The pooler lends the connection released last, so two clients that take turns share one process.
 """

@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.model import pools
+from citadelle.model.network import pools
 from citadelle.model.topology import Topology
 from tests.pgbouncer.conftest import Connect
 

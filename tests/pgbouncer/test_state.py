@@ -1,4 +1,4 @@
-"""Session state in a transaction pool is refused, or dropped with a warning (announce/state.c)."""
+"""Session state in a transaction pool is refused, or dropped with a warning (extension/state.c)."""
 
 import contextlib
 import dataclasses
@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from citadelle.clients import connect
-from citadelle.model import pools
+from citadelle.model.network import pools
 from citadelle.observe import pooling
 from tests.laboratory import PGBOUNCER
 from tests.probes import logs

@@ -2,8 +2,8 @@
 
 from unittest import mock
 
+from citadelle.audit import run
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit import run
 
 # They read every image and git's history, which such a test leaves alone; tests/security has them.
 UNCHANGED = ("SE-01", "SE-06")

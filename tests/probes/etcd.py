@@ -10,7 +10,7 @@ import httpx
 
 from citadelle.clients.etcd import Etcd, prefix
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
+from citadelle.model.topology.credentials import PATRONI_USER
 from tests.laboratory import ETCD
 from tests.probes import https
 

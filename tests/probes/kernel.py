@@ -1,6 +1,6 @@
 """What the kernel says inside a container: its processes, its files, its sockets.
 
-The audit has readers of its own (citadelle.prove.audit): these tests are another witness than it.
+The audit has readers of its own (citadelle.audit): these tests are another witness than it.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import Certificate
+from citadelle.model.topology.certificate_specs import Certificate
 from citadelle.pki import policy, store
 from citadelle.pki.policy import Pair, Validity
 from tests.probes import tls

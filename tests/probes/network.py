@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.deploy import images
-from citadelle.model.doors import DOORS
+from citadelle.model.network.listeners import DOORS
 from citadelle.model.topology import Topology
 from tests.laboratory import HAPROXY, PGBOUNCER
 from tests.probes.kernel import Place

@@ -1,6 +1,6 @@
 """PostgreSQL from both sides: a client's first packets, a superuser's own session in a container.
 
-Made without the package's own constants (citadelle.prove): these tests judge it.
+Made without the package's own constants (citadelle.lab): these tests judge it.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from typing import Any
 
 from citadelle.clients import connect, engine
 from citadelle.clients.postgres import run_sql
-from citadelle.model import passwords
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
 
 # PostgreSQL manual, 53.7 (message formats): length, then a code.

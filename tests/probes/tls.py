@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from citadelle.base.workspace import Home
 from citadelle.clients import https
-from citadelle.model.doors import DOORS, Door, Place, Protocol
+from citadelle.model.network.listeners import DOORS, Door, Place, Protocol
 from tests.probes import postgres
 
 T = TypeVar("T")

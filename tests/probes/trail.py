@@ -6,8 +6,8 @@ from datetime import datetime
 
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
-from citadelle.observe import trace
-from citadelle.observe.trace import Act
+from citadelle.observe import trail
+from citadelle.observe.trail import Act
 
 # PostgreSQL's collector writes a line within milliseconds.
 SECONDS = 20.0
@@ -18,7 +18,7 @@ def until(cluster: Cluster, since: datetime, last: str) -> tuple[Act, ...]:
     found: list[Act] = []
 
     def missing() -> str | None:
-        found[:] = trace.search(cluster, since)
+        found[:] = trail.search(cluster, since)
         return None if any(act.text == last for act in found) else f"{len(found)} lignes"
 
     wait_until(missing, "Trace", SECONDS)

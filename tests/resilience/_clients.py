@@ -10,12 +10,12 @@ from dataclasses import dataclass
 
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
+from citadelle.lab.faults.loads import LIFETIME_SECONDS
+from citadelle.lab.load.load import Load
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.result import Result
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos.loads import LIFETIME_SECONDS
-from citadelle.prove.stress.load import Load
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.result import Result
-from citadelle.prove.stress.run import running
 from tests.operator import argv, environment
 
 AROUND_SECONDS = 3.0

@@ -9,8 +9,8 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.prove.chaos import pairs, run
-from citadelle.prove.chaos.fault import REBUILD_SECONDS, Field
+from citadelle.lab.faults import pairs, run
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
 from tests.operator import invoke
 
 

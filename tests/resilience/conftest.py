@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from citadelle.lab.faults import containers
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import containers
 from tests.arena import raised
 from tests.resilience._scene import Scene
 

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.lab.faults import cleanup, outcome, report, run
+from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
+from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.outcome import Outcome
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import mend, outcome, report, run
-from citadelle.prove.chaos.catalogue import FAULTS, SHORT, named
-from citadelle.prove.chaos.fault import Fault, Field
-from citadelle.prove.chaos.outcome import Outcome
 
 pytestmark = pytest.mark.disruptive
 # One for each mechanism that no other test plays under load: tests/busy has the killed pod, the
@@ -59,7 +59,7 @@ def played(request: pytest.FixtureRequest, arena: Cluster, outcomes: list[Outcom
         found = run.once(fault, Field(arena), tools)
     except CitadelleError:
         # The next fault starts from a cluster that is whole again, or says that it is not.
-        mend.everything(arena)
+        cleanup.everything(arena)
         raise
     outcomes.append(found)
     return found

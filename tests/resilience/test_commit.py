@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import psycopg
 import pytest
 
-from citadelle.apply import lifecycle
+from citadelle.apply import bootstrap
 from citadelle.clients import connect, dcs
 from citadelle.deploy import images
-from citadelle.prove.chaos import containers, processes
+from citadelle.lab.faults import containers, processes
 from tests.confined import Confined
 from tests.resilience._scene import until
 
@@ -80,7 +80,7 @@ def test_cancelled_commit_is_not_acknowledged_then_lost(scene):
 def test_strict_mode_waits_for_any_replica(scene):
     """The remote one will do; without any, nothing is acknowledged until one is back."""
     cluster = scene.cluster
-    lifecycle.share_configuration(cluster.with_settings(synchronous_strict="oui"))
+    bootstrap.share_configuration(cluster.with_settings(synchronous_strict="oui"))
     try:
         containers.kill(scene, scene.standby)
         until(lambda: dcs.read(cluster).complete == [scene.primary], "Réplica rayé")
@@ -92,6 +92,6 @@ def test_strict_mode_waits_for_any_replica(scene):
             containers.revive(scene)
             insert.result()
     finally:
-        lifecycle.share_configuration(cluster)
+        bootstrap.share_configuration(cluster)
 
     assert (acknowledged, scene.rows()) == (set(), [1, 2, 3])

@@ -4,8 +4,8 @@ import pytest
 
 from citadelle.clients import connect
 from citadelle.clients.etcd import Etcd, wait_quorum
-from citadelle.prove.chaos import containers
-from citadelle.prove.chaos.fault import Field
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.fault import Field
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]

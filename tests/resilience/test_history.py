@@ -5,17 +5,18 @@ from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.apply import volumes
 from citadelle.backup import backups, timelines
 from citadelle.base.progress import Steps
 from citadelle.clients import dcs, engine, pgbackrest
 from citadelle.clients.patroni import Patroni
-from citadelle.prove import restoration
-from citadelle.prove.chaos import containers, drills
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.mixed import verdict
-from citadelle.prove.mixed.workload import SPREAD_CHECKPOINT
-from citadelle.recovery import failback, promote, target
+from citadelle.lab import restore_drill
+from citadelle.lab.faults import containers, drills
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load.mixed_workload import SPREAD_CHECKPOINT
+from citadelle.machines import data_volumes
+from citadelle.recovery.dr import failback, promote
+from citadelle.recovery.restore import target
 from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive
@@ -24,7 +25,7 @@ SEGMENT = "INSERT INTO public.kept VALUES (0); SELECT pg_walfile_name(pg_switch_
 
 def restored(scene, **options):
     """Return how many rows a restore of the latest moment has."""
-    with restoration.apart(scene.cluster) as copy:
+    with restore_drill.apart(scene.cluster) as copy:
         copy.start(target.plan(copy.source, **options))
         copy.wait(Steps())
         return int(
@@ -39,7 +40,7 @@ def timeline(scene, node):
 
 def trial(scene):
     """Promote the remote replica during a pause, and write on both; return its timeline."""
-    assert verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication(scene.cluster) == []
     scene.task("patronictl", "--arguments", "pause --wait")
     try:
         scene.sql(scene.remote, "SELECT pg_promote()")
@@ -56,7 +57,7 @@ def trial(scene):
 def test_trial_promotion(scene, monkeypatch):
     """The repository tells by itself; the next failover takes another number."""
     monkeypatch.setattr("citadelle.backup.source.Source.leader", lambda _: 0)
-    known, stray = verdict.gaps(scene.cluster), trial(scene)
+    known, stray = mixed_verdict.gaps(scene.cluster), trial(scene)
 
     assert f"timeline {stray}" in scene.task("backup.check", code=1)
     assert stray in scene.status()["backups"]["stray_timelines"]
@@ -68,7 +69,7 @@ def test_trial_promotion(scene, monkeypatch):
     scene.wait_healthy()
     scene.write("INSERT INTO kept VALUES (101)")
     assert timeline(scene, scene.standby) == stray + 1
-    assert verdict.archive(scene.cluster, known) == []
+    assert mixed_verdict.archive(scene.cluster, known) == []
     assert restored(scene) == 101
     scene.task("backup")
     assert f"timeline {stray}" in scene.task("backup.check")
@@ -99,19 +100,19 @@ def test_repair_beside_a_stray_timeline(scene):
 def test_failover_while_the_repository_is_away(scene, holder):
     """Either alone has all that was not archived, after the checkpoints that recycle it."""
     known, since, replicas = (
-        verdict.gaps(scene.cluster),
+        mixed_verdict.gaps(scene.cluster),
         datetime.now(UTC),
         (scene.standby, scene.remote),
     )
     containers.kill(scene, "backup1")
     scene.sql(scene.primary, SEGMENT * 40 + "CHECKPOINT")
-    assert verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication(scene.cluster) == []
     waiting = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$'"
     until(lambda: {scene.sql(node, waiting) for node in replicas} == {"0"}, "Segments gardés")
     for node in replicas:
         scene.sql(node, "CHECKPOINT")
         if holder == "former primary":
-            volumes.within(scene.cluster, node, f"rm {volumes.DATA}/unarchived/*")
+            data_volumes.within(scene.cluster, node, f"rm {data_volumes.DATA}/unarchived/*")
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
     if holder == "former primary":
@@ -120,7 +121,7 @@ def test_failover_while_the_repository_is_away(scene, holder):
         assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
     engine.cli.docker("start", scene.container("backup1"))
 
-    assert verdict.archive(scene.cluster, known) == []
+    assert mixed_verdict.archive(scene.cluster, known) == []
     assert restored(scene) == 41
 
 
@@ -166,7 +167,7 @@ def test_site_lost_then_the_other_restarted(scene, batch):
     cluster = scene.cluster
     with scene.savepoints() if batch else nullcontext():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert verdict.replication(cluster) == []
+        assert mixed_verdict.replication(cluster) == []
         scene.sql(scene.remote, "CHECKPOINT")
         containers.kill(scene, scene.remote)
         if not batch:
@@ -197,10 +198,10 @@ def test_damaged_page_met_by_a_backup(scene):
     """On the node that backups are read from."""
     node, topology = scene.remote, scene.cluster.topology
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication(scene.cluster) == []
     scene.sql(node, "CHECKPOINT")
-    damage = f"echo abîmé | dd of={volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
-    volumes.within(scene.cluster, node, damage)
+    damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    data_volumes.within(scene.cluster, node, damage)
     before = len(pgbackrest.state(topology)["backups"])
 
     for task in ("backup", "backup.check", "status"):

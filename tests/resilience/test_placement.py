@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import etcd_leader, readiness
+from citadelle.apply import readiness
+from citadelle.apply.nodes import etcd_leader
 from citadelle.base.progress import Steps
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni

@@ -5,14 +5,15 @@ from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.apply import etcd_member, volumes
+from citadelle.apply.nodes import etcd_member
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import dcs, engine, etcd
-from citadelle.prove.chaos import containers, processes
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.mixed import verdict
-from citadelle.recovery import closed_replica
+from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.load import mixed_verdict
+from citadelle.machines import data_volumes
+from citadelle.recovery.dr import closed_replica
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -82,8 +83,8 @@ def test_forced_promotion(scene):
     processes.each(scene.container(scene.primary), "^postgres: .* archiver", "kill", "-STOP")
     scene.write("INSERT INTO kept VALUES (3)")
     containers.kill(scene, scene.primary)
-    digest = f"cat {volumes.PGDATA}/global/pg_control {volumes.PGDATA}/pg_wal/0* | cksum"
-    before = volumes.within(scene.cluster, scene.primary, digest)
+    digest = f"cat {data_volumes.PGDATA}/global/pg_control {data_volumes.PGDATA}/pg_wal/0* | cksum"
+    before = data_volumes.within(scene.cluster, scene.primary, digest)
     engine.cli.docker("start", *map(scene.container, (scene.standby, scene.remote)))
     scene.wait_problem("personne n'est promu")
     until(lambda: [m["state"] for m in scene.status()["members"]] == ["running"] * 2, "Survivants")
@@ -98,7 +99,7 @@ def test_forced_promotion(scene):
     since = datetime.now(UTC)
     containers.revive(scene)
     until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
-    assert volumes.within(scene.cluster, scene.primary, digest) == before
+    assert data_volumes.within(scene.cluster, scene.primary, digest) == before
     assert "seule copie" in scene.task("node.rebuild", scene.primary, "--yes")
     scene.wait_healthy()
     if scene.status()["leader"] == scene.remote:
@@ -110,7 +111,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     replicas = (scene.standby, scene.remote)
     with scene.savepoints():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert verdict.replication(scene.cluster) == []
+        assert mixed_verdict.replication(scene.cluster) == []
         for node in replicas:
             scene.sql(node, "CHECKPOINT")
         alone(scene)
@@ -137,10 +138,10 @@ def test_damaged_page_on_the_standby(scene):
     """Met by a reader."""
     node, read = scene.standby, "SELECT n FROM public.kept"
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication(scene.cluster) == []
     containers.stop(scene, node)
-    damage = f"echo abîmé | dd of={volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
-    volumes.within(scene.cluster, node, damage)
+    damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
+    data_volumes.within(scene.cluster, node, damage)
     containers.revive(scene)
     scene.wait_healthy()
     with pytest.raises(CitadelleError, match="invalid page"):
@@ -170,7 +171,7 @@ def test_missing_wal_without_the_repository(scene):
 @pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
     """Its successor archives it, and was promoted without waiting for a frozen repository."""
-    known = verdict.gaps(scene.cluster)
+    known = mixed_verdict.gaps(scene.cluster)
     containers.pause(scene, "backup1")
     for n in (2, 3, 4):
         scene.sql(scene.primary, "SELECT pg_switch_wal()")
@@ -179,12 +180,12 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     assert scene.rows() == [1, 2, 3, 4]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
+    until(lambda: not mixed_verdict.archive(scene.cluster, known), "Archive sans trou")
 
 
 def test_last_segment_that_the_standby_never_marked(scene):
     """As when the primary dies between a switch record and the padding of its segment."""
-    known, wal = verdict.gaps(scene.cluster), f"{volumes.PGDATA}/pg_wal"
+    known, wal = mixed_verdict.gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
     # Nothing may follow the switch.
     writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
@@ -195,10 +196,10 @@ def test_last_segment_that_the_standby_never_marked(scene):
     standby, mark = scene.container(scene.standby), f"{wal}/archive_status/{segment}.done"
     engine.execute(standby, "sh", "-c", 'until rm "$0"; do sleep 0.1; done', mark)
     containers.kill(scene, scene.remote)
-    engine.execute(standby, "sh", "-c", f"rm {volumes.DATA}/unarchived/{segment}-*")
+    engine.execute(standby, "sh", "-c", f"rm {data_volumes.DATA}/unarchived/{segment}-*")
     containers.kill(scene, *containers.pod(scene.primary))
     assert scene.rows() == [1, 2]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not verdict.archive(scene.cluster, known), "Archive sans trou")
+    until(lambda: not mixed_verdict.archive(scene.cluster, known), "Archive sans trou")
     assert f"segment {segment} archivé" in engine.logs(standby)

@@ -6,14 +6,15 @@ from datetime import UTC, datetime
 import pytest
 from monitor import repair
 
-from citadelle.apply import executor, volumes
-from citadelle.apply.actions import Kind
-from citadelle.apply.rollout import Scope
+from citadelle.apply import executor
+from citadelle.apply.plan.actions import Kind
+from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, dcs, engine
-from citadelle.prove.chaos import containers
-from citadelle.prove.chaos.run import let_pass
-from citadelle.prove.mixed import verdict
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.run import let_pass
+from citadelle.lab.load import mixed_verdict
+from citadelle.machines import data_volumes
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -26,7 +27,7 @@ def test_replica_that_waits_for_a_transaction(scene):
         pid = f"pid {batch.info.backend_pid}"
         assert pid in scene.task("roll", "--node", scene.remote, "--wait", "1", code=2)
         scene.sql(scene.primary, "CHECKPOINT")
-        assert verdict.replication(scene.cluster) == []
+        assert mixed_verdict.replication(scene.cluster) == []
         containers.stop(scene, scene.remote)
         containers.revive(scene)
         scene.wait_problem(pid)
@@ -39,8 +40,8 @@ def test_replica_that_waits_for_a_transaction(scene):
 
 def test_file_that_the_primary_cannot_read(scene):
     """No copy and no rewind begins."""
-    since, file = datetime.now(UTC), f"{volumes.PGDATA}/notes.bak"
-    volumes.within(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
+    since, file = datetime.now(UTC), f"{data_volumes.PGDATA}/notes.bak"
+    data_volumes.within(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
     try:
         containers.kill(scene, scene.primary)
         scene.wait_promoted(scene.standby)
@@ -52,7 +53,7 @@ def test_file_that_the_primary_cannot_read(scene):
         assert "ne peut pas lire notes.bak" in scene.task("backup", code=2)
         assert "ne peut pas lire notes.bak" in scene.task("status", code=1)
     finally:
-        volumes.within(scene.cluster, scene.standby, f"rm {file}")
+        data_volumes.within(scene.cluster, scene.standby, f"rm {file}")
     scene.wait_healthy()
     scene.task("backup")
     assert "created using" not in scene.log(scene.primary, since)
@@ -85,7 +86,7 @@ def test_catalog_that_stays_locked(scene):
 def test_synchronous_standby_that_opens_no_session(scene):
     """It streams all the same."""
     node = scene.standby
-    volumes.within(scene.cluster, node, f": > {volumes.PGDATA}/global/pg_filenode.map")
+    data_volumes.within(scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map")
 
     until(lambda: node not in dcs.read(scene.cluster).complete, "Plus synchrone")
     said = scene.task("status", code=1)
@@ -106,7 +107,7 @@ def test_damaged_etcd_member(scene):
     node = scene.etcd_followers[0]
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
-    volumes.within(scene.cluster, node, f"{damage} of={volumes.DATA}/etcd/member/snap/db")
+    data_volumes.within(scene.cluster, node, f"{damage} of={data_volumes.DATA}/etcd/member/snap/db")
     engine.cli.docker("start", scene.container(node))
 
     scene.wait_problem(f"{node} ne démarre pas (")

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from citadelle.apply import etcd_leader, lifecycle, readiness
+from citadelle.apply import bootstrap, readiness
+from citadelle.apply.nodes import etcd_leader
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
@@ -158,9 +159,9 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
     services, path = settled.topology.services(node), settled.home.build / "compose.yaml"
     definition = containers.inspected(settled)[f"{node}-net"].labels["definition"]
     try:
-        lifecycle.stop_in_order(settled, services, lifecycle.STOP_SECONDS)
+        bootstrap.stop_in_order(settled, services, bootstrap.STOP_SECONDS)
         path.write_text(path.read_text().replace(definition, "former"))
-        lifecycle.start_alone(settled, services)
+        bootstrap.start_alone(settled, services)
         compose.write(settled)
         readiness.wait_healthy(settled)
         if node in ETCD:
@@ -168,7 +169,7 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
         yield node
     finally:
         compose.write(settled)
-        lifecycle.start_alone(settled, services)
+        bootstrap.start_alone(settled, services)
 
 
 def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: str) -> None:

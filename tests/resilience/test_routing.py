@@ -7,7 +7,8 @@ import pytest
 
 from citadelle.clients import connect, dcs
 from citadelle.clients.haproxy import Routing, reads_from
-from citadelle.prove.chaos import containers, faults_stalls, processes
+from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.catalogue import stalls
 from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive
@@ -60,7 +61,7 @@ def test_no_client_reaches_a_node_in_recovery(scene):
 
 def test_reader_does_not_prevent_a_switchover(scene):
     """`--plan` leaves it alone."""
-    faults_stalls.hold_replay(scene)
+    stalls.hold_replay(scene)
     scene.sql(scene.primary, WAL)
     wait_drained(scene)
     until(lambda: any((m["lag_seconds"] or 0) > 5 for m in scene.status()["members"]), "Retard")

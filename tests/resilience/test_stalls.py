@@ -7,8 +7,8 @@ from contextlib import contextmanager
 import pytest
 
 from citadelle.clients import engine
-from citadelle.prove.chaos import containers, processes, report, run
-from citadelle.prove.chaos.fault import REBUILD_SECONDS, Fault
+from citadelle.lab.faults import containers, processes, report, run
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault
 from tests.resilience._scene import Scene
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]

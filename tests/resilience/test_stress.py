@@ -11,11 +11,11 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
+from citadelle.lab.load.load import Load
+from citadelle.lab.load.load_plan import PATHS, LoadPlan
+from citadelle.lab.load.run import running
+from citadelle.lab.load.session import ANSWER_SECONDS, NAME, STOP_SECONDS
 from citadelle.model.cluster import Cluster
-from citadelle.prove.stress.load import Load
-from citadelle.prove.stress.plan import PATHS, LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.prove.stress.session import ANSWER_SECONDS, NAME, STOP_SECONDS
 from tests.laboratory import PG
 from tests.resilience._relay import Relay, relay
 

@@ -13,16 +13,17 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from citadelle.apply import deadman, readiness
+from citadelle.apply import readiness
+from citadelle.apply.switchover import resume_timer
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import NOT_PAUSED
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.result import Result
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.result import Result
-from citadelle.prove.stress.run import running
 from tests.laboratory import PGBOUNCER
 from tests.operator import argv, environment, invoke, started
 from tests.resilience._clients import served
@@ -77,15 +78,15 @@ def place(arena: Cluster) -> Place:
 def settle(arena: Cluster) -> None:
     """Wait until the next switchover would be possible, timers of the last one included."""
     readiness.wait_settled(arena)
-    wait_until(lambda: timers(arena), "Minuteries", 2 * deadman.LIMIT_SECONDS)
+    wait_until(lambda: timers(arena), "Minuteries", 2 * resume_timer.LIMIT_SECONDS)
 
 
 def timers(arena: Cluster) -> str | None:
     """Return which pooler still has a timer's token, if any."""
     for pooler in PGBOUNCER:
         container = arena.topology.container(pooler)
-        found = engine.execute(container, "ls", deadman.DIRECTORY)
-        if deadman.TOKEN.rpartition("/")[2] in found:
+        found = engine.execute(container, "ls", resume_timer.DIRECTORY)
+        if resume_timer.TOKEN.rpartition("/")[2] in found:
             return pooler
     return None
 
@@ -161,7 +162,7 @@ def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
     with pgbouncer.opened(arena, PGBOUNCER[0]) as console:
         console.execute(f"PAUSE {database}".encode())
         try:
-            steady(deadman.LIMIT_SECONDS + MARGIN_SECONDS)
+            steady(resume_timer.LIMIT_SECONDS + MARGIN_SECONDS)
             kept = held(arena)
             warned = json.loads(invoke(arena.home, "status", "--json").stdout)["warnings"]
         finally:
@@ -265,11 +266,11 @@ def test_killed(settled: Place, arena: Cluster, step: str, holding: bool) -> Non
     wait_until(
         lambda: ", ".join(held(arena)) or None,
         "Personne en pause",
-        deadman.LIMIT_SECONDS + MARGIN_SECONDS,
+        resume_timer.LIMIT_SECONDS + MARGIN_SECONDS,
         poll=0.1,
     )
     assert bool(first) or not holding, "personne n'était en pause : le test ne prouve rien"
-    assert time.monotonic() - start <= deadman.LIMIT_SECONDS + MARGIN_SECONDS
+    assert time.monotonic() - start <= resume_timer.LIMIT_SECONDS + MARGIN_SECONDS
 
 
 def test_console_says_what_the_timer_takes_for_done(arena: Cluster) -> None:

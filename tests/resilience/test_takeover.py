@@ -10,26 +10,28 @@ from contextlib import contextmanager
 
 import pytest
 
-from citadelle.apply import etcd_member, readiness
+from citadelle.apply import readiness
+from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
+from citadelle.lab.faults import drills
+from citadelle.lab.faults.containers import kill
+from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.judge import Judge
+from citadelle.lab.faults.outcome import within
+from citadelle.lab.faults.run import let_pass
+from citadelle.lab.faults.watch import watching
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
+from citadelle.lab.wan import lab
 from citadelle.model.cluster import Cluster
-from citadelle.observe import journal, status
-from citadelle.prove.chaos import drills
-from citadelle.prove.chaos.containers import kill
-from citadelle.prove.chaos.fault import Field
-from citadelle.prove.chaos.judge import Judge
-from citadelle.prove.chaos.outcome import within
-from citadelle.prove.chaos.run import let_pass
-from citadelle.prove.chaos.watch import watching
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.run import running
-from citadelle.prove.wan import lab
-from citadelle.recovery import failback, fence, promote, quorum, sight
+from citadelle.observe import status
+from citadelle.observe.operations import dr_state
+from citadelle.recovery.dr import assessment, failback, fence, promote, quorum
 from tests.laboratory import ETCD, PG
 
 # An election of etcd, a lease, a promotion: had a second primary to come, it would be there.
@@ -96,7 +98,7 @@ def watched(arena: Cluster) -> Iterator[Judge]:
     """Watch every PostgreSQL during a test; at the end the cluster is whole again."""
     with watching(arena) as judge:
         yield judge
-        if journal.load(arena.home) is not None:
+        if dr_state.load(arena.home) is not None:
             failback.run(arena, Steps(), agree)
     readiness.wait_settled(arena)
 
@@ -126,7 +128,7 @@ class TestHealthy:
             promote.run(arena, Steps(), REMOTE, never)
 
         assert Patroni(arena).leader() == before
-        assert journal.load(arena.home) is None
+        assert dr_state.load(arena.home) is None
         assert status.observe(arena).problems() == []
 
     @pytest.mark.parametrize("node", ["pg1", "etcd3", "pg9"])
@@ -192,10 +194,10 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> 
     lose(arena)
     with pytest.raises(CitadelleError, match="Phrase de confirmation"):
         promote.run(arena, Steps(), REMOTE, lambda _sentence: "oui")
-    assert journal.load(arena.home) is None
+    assert dr_state.load(arena.home) is None
     with pytest.raises(KilledError):
         take_over(arena, Interrupted("arrêté"))
-    come_back(arena, *sight.lost(arena.topology))
+    come_back(arena, *assessment.lost(arena.topology))
 
     def missing() -> str | None:
         if Patroni(arena).leader():
@@ -217,11 +219,13 @@ def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: Judge) -
     """Everything of it is started at once: its etcd is turned away, its nodes follow."""
     lose(arena)
     take_over(arena)
-    come_back(arena, *sight.lost(arena.topology))
+    come_back(arena, *assessment.lost(arena.topology))
 
     def missing() -> str | None:
         states = containers.health(arena)
-        turned_away = all(states[node] == "exited" for node in sight.lost(arena.topology, ETCD))
+        turned_away = all(
+            states[node] == "exited" for node in assessment.lost(arena.topology, ETCD)
+        )
         members = Patroni(arena).members()
         streaming = sum(member.state == "streaming" for member in members)
         return None if turned_away and streaming == len(PG) - 1 else f"{states}, {members}"

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.apply import lifecycle, removal
+from citadelle.apply import bootstrap, teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import containers, image_build, images, packages
+from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
 from tests.resilience._clients import Seen, command, served_during
 
 # Seven images from a mirror, then ten machines.
@@ -47,12 +47,12 @@ def outdated() -> Iterator[Cluster]:
         image_build.build(cluster, Steps())
         for stage, package in PACKAGES.items():
             hold_back(images.name(cluster.topology, stage), package)
-        lifecycle.up(cluster)
+        bootstrap.up(cluster)
         yield cluster
     finally:
         ca = pki.fingerprint(cluster.home)
         sandbox.remove(cluster.home)
-        removal.remove_images(cluster.name, ca)
+        teardown.remove_images(cluster.name, ca)
         images.EDITION.write_text(edition)
 
 

@@ -12,9 +12,9 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
+from citadelle.lab.faults import run
+from citadelle.lab.faults.fault import REBUILD_SECONDS
 from citadelle.model.cluster import Cluster
-from citadelle.prove.chaos import run
-from citadelle.prove.chaos.fault import REBUILD_SECONDS
 
 pytestmark = pytest.mark.disruptive
 

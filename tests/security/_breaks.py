@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from citadelle import pki
+from citadelle.audit.controls.dcs import LEASES
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, namespace, postgres
 from citadelle.clients.confined import WRITE_ANY
@@ -15,10 +16,9 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd_users import PATRONI_ROLE, READWRITE
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, images, render
+from citadelle.lab.faults.processes import reload_haproxy
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import TOOLS, Role
-from citadelle.prove.audit.dcs import LEASES
-from citadelle.prove.chaos.processes import reload_haproxy
+from citadelle.model.topology.roles import TOOLS, Role
 from tests.confined import Confined
 from tests.laboratory import CONTAINERS, HAPROXY, PG
 

@@ -15,8 +15,8 @@ import httpx
 from citadelle.clients import connect
 from citadelle.clients import https as clients_https
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
 from citadelle.model.settings import Settings
+from citadelle.model.topology.credentials import PATRONI_USER
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 from tests.probes import admin, https, postgres, rest, sqlstate
 from tests.probes.sqlstate import Answer

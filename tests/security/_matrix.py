@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.workspace import Home
-from citadelle.model.doors import DOORS, Door, Place
-from citadelle.model.inventory import Certificate, certificates
-from citadelle.model.roles import Role
+from citadelle.model.network.listeners import DOORS, Door, Place
+from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.topology.roles import Role
 from tests.probes import https, sqlstate, tls
 from tests.probes.sqlstate import Answer
 from tests.unit import factory

@@ -11,9 +11,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from citadelle.base.workspace import Home
-from citadelle.model.doors import Door
-from citadelle.model.inventory import Certificate, certificates
+from citadelle.model.network.listeners import Door
 from citadelle.model.topology import Topology
+from citadelle.model.topology.certificate_specs import Certificate, certificates
 from citadelle.pki import policy
 from citadelle.pki.policy import Pair, Validity
 from tests.probes import minted

@@ -11,7 +11,7 @@ import struct
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from citadelle.model.doors import Door, Place
+from citadelle.model.network.listeners import Door, Place
 from tests.probes import tls
 
 TLS_1_0, TLS_1_1, TLS_1_2, TLS_1_3 = 0x0301, 0x0302, 0x0303, 0x0304

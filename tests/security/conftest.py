@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from citadelle.audit.reads import fresh
 from citadelle.base.pages import REPORTS
+from citadelle.lab import sandbox
+from citadelle.lab.wire import prove
+from citadelle.lab.wire.scenario import TABLE
+from citadelle.lab.wire.verdict import Result
 from citadelle.model.cluster import Cluster
-from citadelle.prove import sandbox
-from citadelle.prove.audit.reads import fresh
-from citadelle.prove.wire import prove
-from citadelle.prove.wire.scenario import TABLE
-from citadelle.prove.wire.verdict import Result
 
 # A table whose every use is traced, as .env says before the application has made it.
 PATIENTS = "public.patients"

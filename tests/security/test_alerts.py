@@ -10,8 +10,8 @@ import pytest
 from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
+from citadelle.lab.wire import alert_receivers
 from citadelle.model.cluster import Cluster
-from citadelle.prove.wire import alert_receivers
 from tests.watch import _nagios
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]

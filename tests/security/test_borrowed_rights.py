@@ -14,10 +14,10 @@ from collections.abc import Iterator
 import psycopg
 import pytest
 
+from citadelle.audit import reads
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit import reads
 from tests.probes import sqlstate
 from tests.security import _logins
 

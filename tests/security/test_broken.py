@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.audit.controls import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit.controls import CONTROLS
-from citadelle.prove.audit.reads import fresh
 from tests.security import _breaks
 from tests.security._breaks import Break
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.cluster import Cluster
-from citadelle.model.doors import Demand, Door
-from citadelle.model.inventory import Certificate, certificates
+from citadelle.model.network.listeners import Demand, Door
+from citadelle.model.topology.certificate_specs import Certificate, certificates
 from tests.laboratory import PG
 from tests.probes.sqlstate import NOT_ALLOWED, WRONG_PASSWORD
 from tests.probes.tls import at_once, judgement, passes

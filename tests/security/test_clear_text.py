@@ -7,9 +7,9 @@ import socket
 
 import pytest
 
-from citadelle.model.doors import DOORS, Door, Place, Protocol
-from citadelle.model.roles import Role
+from citadelle.model.network.listeners import DOORS, Door, Place, Protocol
 from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import Role
 from tests.probes.postgres import SSL_REQUEST, startup
 from tests.probes.tls import ANSWER_SECONDS, SILENCE_SECONDS, at_once
 from tests.security._matrix import OPEN, every, named

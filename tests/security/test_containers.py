@@ -1,8 +1,8 @@
 """The running containers: each control of the audit, and another witness than the audit.
 
 What each rule refuses is shown on doctored descriptions, in
-tests/unit/prove/test_audit_containers.py. The audit judges by its own table
-(citadelle/prove/audit/rights.py) and with its own readers; the second half of this file uses
+tests/unit/audit/test_containers.py. The audit judges by its own table
+(citadelle/audit/controls/rights.py) and with its own readers; the second half of this file uses
 neither, and says again, on purpose, what each container may be.
 """
 
@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.audit.control import Control
+from citadelle.audit.controls import fleet, isolation
+from citadelle.audit.controls.containers import CONTROLS
+from citadelle.audit.controls.rights import expected
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import UID, Role
-from citadelle.prove.audit import fleet, isolation
-from citadelle.prove.audit.containers import CONTROLS
-from citadelle.prove.audit.control import Control
-from citadelle.prove.audit.rights import expected
+from citadelle.model.topology.roles import UID, Role
 from tests.conftest import Containers
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG
 from tests.probes import kernel

@@ -10,12 +10,12 @@ from datetime import UTC, datetime
 
 import pytest
 
+from citadelle.audit import deviations, run
+from citadelle.audit.control import Control
+from citadelle.audit.controls import AREAS, containers, secrets
+from citadelle.audit.deviations import Deviation
+from citadelle.audit.run import State
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit import containers, deviations, run, secrets
-from citadelle.prove.audit.control import Control
-from citadelle.prove.audit.controls import AREAS
-from citadelle.prove.audit.deviations import Deviation
-from citadelle.prove.audit.run import State
 
 ELSEWHERE = (*containers.CONTROLS, *secrets.CONTROLS)
 HERE = [

@@ -14,9 +14,9 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
-from citadelle.model.doors import Door, Place
-from citadelle.model.inventory import PLANES
+from citadelle.model.network.listeners import Door, Place
+from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.model.topology.credentials import PATRONI_USER
 from citadelle.pki import store
 from tests.probes import https, minted
 from tests.probes.tls import judgement

@@ -12,8 +12,8 @@ import pytest
 from citadelle.clients import etcd
 from citadelle.clients.etcd_users import PATRONI_ROLE
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import PATRONI_USER
 from citadelle.model.topology import Topology
+from citadelle.model.topology.credentials import PATRONI_USER
 from tests.probes import etcd as users
 from tests.probes import https
 from tests.probes.etcd import DENIED, Caller, key

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from citadelle.audit.controls.parameters import COMMANDS
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit.parameters import COMMANDS
 from tests.laboratory import PG
 from tests.probes import etcd, logs, postgres
 

@@ -15,8 +15,8 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.doors import Door, Place, Protocol
-from citadelle.model.roles import Role
+from citadelle.model.network.listeners import Door, Place, Protocol
+from citadelle.model.topology.roles import Role
 from tests.probes import logs, minted, tls
 from tests.probes.postgres import startup
 from tests.security import _matrix, _minted, _tls_hello

@@ -18,7 +18,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.doors import Door
+from citadelle.model.network.listeners import Door
 from citadelle.pki import store
 from tests.probes import minted
 from tests.probes.sqlstate import NOT_ALLOWED

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.audit.controls import roles
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit import roles
 from tests.probes import postgres
 
 AS_APPLICATION = 'SET SESSION AUTHORIZATION "{app}"; {} RESET SESSION AUTHORIZATION;'

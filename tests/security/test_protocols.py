@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model.doors import Door
+from citadelle.model.network.listeners import Door
 from citadelle.model.topology import Topology
 from tests.security import _tls_hello
 from tests.security._matrix import every

@@ -14,11 +14,11 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.model.doors import DOORS, Door, Protocol
-from citadelle.model.networks import ATTACHED, FIRST_HOST, NETWORKS
-from citadelle.model.places import kind_of
-from citadelle.model.roles import TOOLS
+from citadelle.model.network.listeners import DOORS, Door, Protocol
 from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, NETWORKS
+from citadelle.model.topology.roles import TOOLS
 from tests.confined import Confined
 from tests.probes.tls import at_once
 

@@ -1,6 +1,6 @@
 """The secrets on the running cluster: each control of the audit, in every place it searches.
 
-That the search finds a planted secret is shown in tests/unit/prove/test_audit_secrets.py; here it
+That the search finds a planted secret is shown in tests/unit/audit/test_secrets.py; here it
 also finds, in each run, a witness of its own.
 """
 
@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.audit.control import Control
+from citadelle.audit.controls import files
+from citadelle.audit.controls.secrets import CONTROLS
 from citadelle.deploy import secret_scan
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import CREDENTIALS
-from citadelle.model.roles import Container
-from citadelle.prove.audit import files
-from citadelle.prove.audit.control import Control
-from citadelle.prove.audit.secrets import CONTROLS
+from citadelle.model.topology.credentials import CREDENTIALS
+from citadelle.model.topology.roles import Container
 from tests.laboratory import READERS
 
 

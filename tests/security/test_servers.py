@@ -11,8 +11,8 @@ import pytest
 from cryptography import x509
 
 from citadelle.model.cluster import Cluster
-from citadelle.model.doors import Door
-from citadelle.model.inventory import PLANES, certificates
+from citadelle.model.network.listeners import Door
+from citadelle.model.topology.certificate_specs import PLANES, certificates
 from citadelle.pki import policy
 from tests.probes.tls import inside
 from tests.security import _matrix

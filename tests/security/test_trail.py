@@ -18,7 +18,7 @@ from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe.trace import Act
+from citadelle.observe.trail import Act
 from tests.laboratory import PG, PGBOUNCER
 from tests.operator import invoke
 from tests.probes import trail as trails

@@ -17,11 +17,11 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
+from citadelle.lab.wire import collector
+from citadelle.lab.wire.scenario import TABLE
 from citadelle.model.cluster import Cluster
-from citadelle.observe import trace
-from citadelle.observe.trace import Act
-from citadelle.prove.wire import collector
-from citadelle.prove.wire.scenario import TABLE
+from citadelle.observe import trail
+from citadelle.observe.trail import Act
 from tests.laboratory import PG
 from tests.operator import change_env
 from tests.probes import trail as trails
@@ -171,7 +171,7 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
         return None if size <= copy.settings.log_max_mb else f"{size} Mio"
 
     wait_until(missing, "Journal dans ses bornes", BOUND_SECONDS)
-    assert act in [found.text for found in trace.search(copy, since)]
+    assert act in [found.text for found in trail.search(copy, since)]
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,6 @@
 """What travels between the components, seen from the first packet of a cluster on.
 
-The capture, its scenario and its judgement are `invoke prove.wire`'s own (citadelle/prove/wire).
+The capture, its scenario and its judgement are `invoke prove.wire`'s own (citadelle/lab/wire).
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ import json
 import pytest
 
 from citadelle.base.pages import REPORTS
+from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.verdict import Result
 from citadelle.model.cluster import Cluster
-from citadelle.model.flows import Flow
-from citadelle.model.networks import NETWORKS
-from citadelle.prove.wire.summary import WATCHED
-from citadelle.prove.wire.verdict import Result
+from citadelle.model.network.flows import Flow
+from citadelle.model.topology.networks import NETWORKS
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 

@@ -8,11 +8,11 @@ import httpx
 import psycopg
 import pytest
 
+from citadelle.audit.controls import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.prometheus import Prometheus
-from citadelle.prove.audit.controls import CONTROLS
-from citadelle.prove.audit.reads import fresh
 from tests.authority import Site
 from tests.operator import invoke
 from tests.probes import audit

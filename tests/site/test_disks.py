@@ -7,15 +7,15 @@ from datetime import timedelta
 import pytest
 
 from citadelle.apply import readiness
+from citadelle.audit.controls import containers
+from citadelle.audit.reads import fresh
 from citadelle.backup import repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.model import places
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit import containers
-from citadelle.prove.audit.reads import fresh
+from citadelle.model.topology import inventory
 from tests.operator import invoke
 from tests.site import _loops
 
@@ -72,7 +72,7 @@ def moved(arena, loops):
         "etcd3": {"disks": {"data": rest}},
         "backup1": {"disks": {"repository": rest}},
     }
-    arena.home.machines.write_text(places.fill(before, changes))
+    arena.home.machines.write_text(inventory.fill(before, changes))
     try:
         (loops[1].path / "paie.xls").touch()
         assert "d'autres données (paie.xls)" in refused(arena, "up")

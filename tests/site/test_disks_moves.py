@@ -9,17 +9,17 @@ from datetime import UTC, datetime
 import pytest
 
 from citadelle import pki
-from citadelle.apply import disks, removal
+from citadelle.apply import teardown
+from citadelle.apply.nodes import disk_moves
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import confined, engine, keeper
 from citadelle.clients.confined import owned
-from citadelle.clients.disks import store
-from citadelle.deploy import disks as described
-from citadelle.deploy import images
+from citadelle.clients.disk_volumes import store
+from citadelle.deploy import disk_checks, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.located import Located
+from citadelle.model.topology.machine import Located
 from tests.confined import Confined, labels
 from tests.site import _loops
 from tests.unit import factory
@@ -80,9 +80,9 @@ class Bench:
     def up(self, **paths):
         """Do to the volumes what `invoke up` does."""
         cluster = self.cluster(**paths)
-        disks.resume(cluster, Steps())
-        described.create(cluster, self.store.machine, owned(cluster, "volume"))
-        disks.move(cluster, "pg1", lambda _: None)
+        disk_moves.resume(cluster, Steps())
+        disk_checks.create(cluster, self.store.machine, owned(cluster, "volume"))
+        disk_moves.move(cluster, "pg1", lambda _: None)
 
     def dangling(self):
         """Return the volumes that `docker volume prune` would delete, gauges apart."""
@@ -122,7 +122,7 @@ def bench(home, pod, one, other, monkeypatch):
         made.sh(FILL)
         yield made
     finally:
-        removal.destroy(NAME, pki.fingerprint(home))
+        teardown.destroy(NAME, pki.fingerprint(home))
     assert not [*one.path.glob(f"{NAME}*"), *other.path.glob(f"{NAME}*")]
     assert not engine.cli.docker("ps", "-aqf", f"name={NAME}")
 
@@ -138,16 +138,16 @@ def test_there_elsewhere_and_back(bench, one, other):
         bench.sh("date +%N | tee -a /v/pgdata/table >> /v/pgdata/pg_wal/segment")
         before = bench.sh(CONTENT)
         bench.start()
-        described.check(bench.cluster(**paths))
+        disk_checks.check(bench.cluster(**paths))
         bench.up(**paths)
 
         assert bench.sh(CONTENT) == before
-        assert described.pending(bench.cluster(**paths)) == ()
+        assert disk_checks.pending(bench.cluster(**paths)) == ()
         assert bench.sh("realpath /v/pgdata/pg_wal").startswith("/var/lib/wal/") == ("wal" in paths)
         assert bench.dangling() == []
     assert [*one.path.glob(f"{NAME}/ancien-*-data-pg1/pgdata/table")]
-    disks.forget(bench.cluster())
-    disks.tidy(bench.cluster())
+    disk_moves.forget(bench.cluster())
+    disk_moves.tidy(bench.cluster())
     assert [*bench.store.places()] == ["data-pg1"]
     assert not [*one.path.glob(f"{NAME}*")]
     assert bench.sh(CONTENT) == before
@@ -171,7 +171,7 @@ def test_killed_after_each_step(bench, one, monkeypatch):
         return said
 
     for paths in ({"data": one}, {}):
-        described.create(
+        disk_checks.create(
             bench.cluster(**paths), bench.store.machine, owned(bench.cluster(), "volume")
         )
         bench.start()
@@ -184,12 +184,12 @@ def test_killed_after_each_step(bench, one, monkeypatch):
             print(dead.pop())
             if "bascule-data-pg1" in bench.store.places():
                 with pytest.raises(CitadelleError, match="inachevé"):
-                    described.refuse_unfinished(bench.cluster(**paths), ["pg1"])
+                    disk_checks.refuse_unfinished(bench.cluster(**paths), ["pg1"])
                 assert not [name for name in bench.dangling() if "_ancien" in name]
 
         assert len(seen) > 10
         assert bench.sh(CONTENT) == before
-        assert described.pending(bench.cluster(**paths)) == ()
+        assert disk_checks.pending(bench.cluster(**paths)) == ()
 
 
 def test_unfit_paths_are_refused(bench, one, other):
@@ -197,7 +197,7 @@ def test_unfit_paths_are_refused(bench, one, other):
 
     def refused(why, disk=one):
         with pytest.raises(CitadelleError, match=why):
-            described.check(bench.cluster(data=disk))
+            disk_checks.check(bench.cluster(data=disk))
 
     refused("aucun disque n'y est monté", _loops.Disk(one.file, one.path / "absent"))
     one.unmount()
@@ -235,19 +235,19 @@ def test_unmounted_disk_starts_nothing(bench, one):
     with pytest.raises(CitadelleError, match="le disque n'est pas monté"):
         engine.cli.docker("start", f"{NAME}-pg1")
     assert engine.unmounted(engine.api.inspect("container", f"{NAME}-pg1")[0]["State"]["Error"])
-    assert [*described.absent(cluster)] == ["pg1"]
+    assert [*disk_checks.absent(cluster)] == ["pg1"]
     assert [*one.path.iterdir()] == []
     with pytest.raises(CitadelleError, match="Rien n'a été supprimé"):
-        disks.forget(cluster)
+        disk_moves.forget(cluster)
     with pytest.raises(CitadelleError, match="aucun disque"):
-        disks.accept(cluster, "pg1", print)
+        disk_moves.accept(cluster, "pg1", print)
     one.format()
     one.mount()
-    assert [*described.absent(cluster)] == ["pg1"]
+    assert [*disk_checks.absent(cluster)] == ["pg1"]
     told = []
-    disks.accept(cluster, "pg1", told.extend)
+    disk_moves.accept(cluster, "pg1", told.extend)
     assert "VIDE" in told[0]
-    assert described.absent(cluster) == {}
+    assert disk_checks.absent(cluster) == {}
 
 
 def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
@@ -258,7 +258,7 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
     engine.cli.docker("volume", "rm", f"{NAME}_data-pg1")
     with pytest.raises(CitadelleError, match=r"disks\.accept pg1"):
         bench.up(data=one)
-    disks.accept(cluster, "pg1", print)
+    disk_moves.accept(cluster, "pg1", print)
 
     assert bench.sh(CONTENT) == before
 
@@ -266,11 +266,11 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
 def test_down_leaves_nothing_to_prune(bench):
     """With no container that runs; and none at all once the services are back."""
     bench.start()
-    removal.down(bench.cluster())
-    removal.down(bench.cluster())
+    teardown.down(bench.cluster())
+    teardown.down(bench.cluster())
 
     assert bench.dangling() == []
     assert not engine.cli.docker("ps", "-qf", f"name={NAME}")
     bench.start()
-    disks.tidy(bench.cluster())
+    disk_moves.tidy(bench.cluster())
     assert keeper.found(NAME, bench.store.ca, [bench.store.machine]) == []

@@ -2,14 +2,14 @@
 
 import pytest
 
-from citadelle.apply import planning
+from citadelle.apply.plan import planner
+from citadelle.audit.controls import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
-from citadelle.model import names
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit.controls import CONTROLS
-from citadelle.prove.audit.reads import fresh
+from citadelle.model.network import dns_names
 from tests.operator import change_env, invoke
 from tests.site import _dns
 
@@ -82,7 +82,7 @@ def test_bad_name_changes_nothing(arena, servers, name, reason):
 
     assert done.returncode == 2
     assert reason in " ".join((done.stdout + done.stderr).split())
-    assert not planning.make(Cluster.load(arena.home)).changes
+    assert not planner.make(Cluster.load(arena.home)).changes
 
 
 def test_servers_are_reached_by_name(named, servers):
@@ -118,7 +118,7 @@ def test_new_address_is_followed(named, servers):
 def test_last_address_stays(named, servers, zone, said):
     """After an answer that may not be followed, and while the DNS is silent."""
     servers.publish(zone)
-    relay = next(c for c in names.resolving(named.topology) if c.name.endswith("-import"))
+    relay = next(c for c in dns_names.resolving(named.topology) if c.name.endswith("-import"))
     _dns.until(lambda: said in engine.logs(named.topology.container(relay.name)), said)
 
     assert relayed(named) == servers.new

@@ -7,13 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
+from citadelle.audit import reads
+from citadelle.audit.controls import CONTROLS
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
-from citadelle.model import directory
-from citadelle.observe import trace
-from citadelle.prove.audit import reads
-from citadelle.prove.audit.controls import CONTROLS
+from citadelle.model.network import directory
+from citadelle.observe import trail
 from tests.databases._site import Site
 from tests.operator import change_env
 from tests.site import _ldap
@@ -197,7 +197,7 @@ def test_dba_has_no_other_power(site, order):
 
 def test_superuser_session_names_its_operator(site):
     """Also in another database, and after it has taken another application_name."""
-    who = trace.signature().removeprefix(trace.OPERATOR)
+    who = trail.signature().removeprefix(trail.OPERATOR)
     typed = "\\c app\nSET application_name = 'autre';\nSELECT 'signé';\n"
     site.task("psql", "--path", "superuser", stdin=typed)
 

@@ -3,11 +3,11 @@
 import psycopg
 import pytest
 
-from citadelle.apply import planning
+from citadelle.apply.plan import planner
+from citadelle.audit.controls import CONTROLS
+from citadelle.audit.reads import fresh
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.prove.audit.controls import CONTROLS
-from citadelle.prove.audit.reads import fresh
 from tests.operator import change_env, invoke
 
 OLD = {"ssl_min_protocol_version": "TLSv1.2", "ssl_max_protocol_version": "TLSv1.2"}
@@ -20,7 +20,7 @@ def choose(arena, minimum):
     """Apply a minimum, which must restart nothing; return the cluster."""
     change_env(arena.home, CLIENT_TLS_MIN=minimum)
     cluster = Cluster.load(arena.home)
-    online = planning.make(cluster).online
+    online = planner.make(cluster).online
     done = invoke(arena.home, "up")
     assert done.returncode == 0, done.stdout + done.stderr
     assert online

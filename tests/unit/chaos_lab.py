@@ -1,4 +1,4 @@
-"""What the tests of citadelle/prove/chaos share: results, outcomes, an engine that only notes."""
+"""What the tests of citadelle/lab/faults share: results, outcomes, an engine that only notes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
-from citadelle.prove.chaos import run
-from citadelle.prove.chaos.fault import Fault, Field
-from citadelle.prove.chaos.judge import Answer, Judge, Sample
-from citadelle.prove.chaos.outcome import Entrance, Outcome, Sight
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.result import ErrorClass, Gap, Result
-from citadelle.prove.stress.verdict import Verdict
+from citadelle.lab.faults import run
+from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.judge import Answer, Judge, Sample
+from citadelle.lab.faults.outcome import Entrance, Outcome, Sight
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.result import ErrorClass, Gap, Result
+from citadelle.lab.load.verdict import Verdict
 from tests.laboratory import HAPROXY, PG
 from tests.unit import factory
 from tests.unit.factory import CLUSTER

@@ -12,10 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from citadelle.base.workspace import Home
-from citadelle.model import catalog_file, env_file, places, settings
 from citadelle.model import env as env_
+from citadelle.model import settings
+from citadelle.model.catalog import catalog_file
 from citadelle.model.cluster import Cluster, described
-from citadelle.model.topology import Topology
+from citadelle.model.env import env_file
+from citadelle.model.topology import Topology, inventory
 
 NOWHERE = Home(Path(__file__).parent / "absent")
 # Where a kind cannot tell a value: its meaning binds it to others, or it has several uses.
@@ -148,7 +150,7 @@ def machines(**changes: object) -> str:
         name: PLACES.get(name, {}) | change if isinstance(change, dict) else change
         for name, change in changes.items()
     }
-    return places.fill(EXAMPLE, merged)
+    return inventory.fill(EXAMPLE, merged)
 
 
 # What is described is frozen: most tests take the same few.
@@ -168,7 +170,7 @@ def _parsed(overrides: dict[str, object]) -> Topology:
     changes = {name: value for name, value in overrides.items() if not name.isupper()}
     declared = catalog_file.parse(str(changes.pop("databases", "")))
     found = replace(env_file.parse(env(**variables)), declared=declared)
-    return described(found, places.parse(machines(**changes)))
+    return described(found, inventory.parse(machines(**changes)))
 
 
 def cluster(home: Home = NOWHERE, **overrides: object) -> Cluster:

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply import deadman, pause, transactions
+from citadelle.apply.switchover import pause, resume_timer, transactions
 from citadelle.clients import pgbouncer
 from citadelle.clients.pgbouncer import Order
 from tests.laboratory import PGBOUNCER
@@ -127,8 +127,8 @@ def install(monkeypatch: pytest.MonkeyPatch) -> Scene:
 
     monkeypatch.setattr(pgbouncer, "console", scene.console)
     monkeypatch.setattr(pgbouncer, "give", scene.give)
-    monkeypatch.setattr(deadman, "arm", arm)
-    monkeypatch.setattr(deadman, "wait_ended", lambda _: None)
+    monkeypatch.setattr(resume_timer, "arm", arm)
+    monkeypatch.setattr(resume_timer, "wait_ended", lambda _: None)
     monkeypatch.setattr(transactions, "finder", lambda *_, **_k: list)
     monkeypatch.setattr(pause, "QUIET_SECONDS", 0.05)
     return scene

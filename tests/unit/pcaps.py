@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
+from citadelle.lab.wire import hello
+from citadelle.lab.wire.packets import ACK, FIN, RST, SYN
+from citadelle.lab.wire.records import ALERT, APPLICATION, FINISHED_SIZES, HANDSHAKE
 from citadelle.model.topology import Topology
-from citadelle.prove.wire import hello
-from citadelle.prove.wire.packets import ACK, FIN, RST, SYN
-from citadelle.prove.wire.records import ALERT, APPLICATION, FINISHED_SIZES, HANDSHAKE
 
 MICROSECONDS = b"\xd4\xc3\xb2\xa1"
 WRAP = 1 << 32

@@ -10,13 +10,13 @@ from cryptography import x509
 
 from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.model import inventory
-from citadelle.model.inventory import Certificate
+from citadelle.model.topology import certificate_specs
+from citadelle.model.topology.certificate_specs import Certificate
 from tests.unit import factory
 from tests.unit.factory import CLUSTER
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
-ALL = inventory.certificates(CLUSTER.topology)
+ALL = certificate_specs.certificates(CLUSTER.topology)
 
 
 def issue(path: Path) -> Home:

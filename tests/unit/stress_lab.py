@@ -13,14 +13,14 @@ from typing import Any, cast
 
 import psycopg
 
-from citadelle.prove.stress.ledger import Book
-from citadelle.prove.stress.pace import Pace
-from citadelle.prove.stress.plan import LoadPlan
-from citadelle.prove.stress.recorder import Recorder
-from citadelle.prove.stress.result import Gap, Result
-from citadelle.prove.stress.session import Connection
-from citadelle.prove.stress.verdict import Verdict
-from citadelle.prove.stress.worker import Client
+from citadelle.lab.load.ledger import Book
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.pace import Pace
+from citadelle.lab.load.recorder import Recorder
+from citadelle.lab.load.result import Gap, Result
+from citadelle.lab.load.session import Connection
+from citadelle.lab.load.verdict import Verdict
+from citadelle.lab.load.worker import Client
 
 SERVER = IPv4Address("10.209.65.21")
 LOST = psycopg.OperationalError("server closed the connection unexpectedly")

@@ -8,16 +8,17 @@ from io import StringIO
 
 import pytest
 from dotenv import dotenv_values
-from succession.others import ANSWER_SECONDS
-from succession.succession import LATE_SECONDS, REST_SECONDS
+from failover.agent import LATE_SECONDS, REST_SECONDS
+from failover.others import ANSWER_SECONDS
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import render
-from citadelle.model import env, env_file, places
-from citadelle.model.roles import Role
-from citadelle.model.topology import Topology
-from citadelle.prove.chaos.catalogue import named
-from citadelle.prove.chaos.faults_pressure import STOP_SECONDS
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.faults.catalogue.pressure import STOP_SECONDS
+from citadelle.model import env
+from citadelle.model.env import env_file
+from citadelle.model.topology import Topology, inventory
+from citadelle.model.topology.roles import Role
 from tests.laboratory import CONTAINERS
 from tests.unit.test_docs import table
 
@@ -30,7 +31,7 @@ def _cluster() -> Topology:
     text = env.fill(env.EXAMPLE.read_text(encoding="utf-8"), {})
     values = dotenv_values(stream=StringIO(text), interpolate=False)
     found = env_file.parse({name: value or "" for name, value in values.items()})
-    return Topology(found, places.parse(env.MACHINES.read_text(encoding="utf-8")))
+    return Topology(found, inventory.parse(env.MACHINES.read_text(encoding="utf-8")))
 
 
 TOPOLOGY = _cluster()

@@ -10,14 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from citadelle.audit.controls import CONTROLS, limits, rights
 from citadelle.base.workspace import ROOT
-from citadelle.model.credentials import CREDENTIALS, PASSWORD_DOORS
-from citadelle.model.doors import DOORS, Door
 from citadelle.model.env import defaults
-from citadelle.model.flows import FLOWS, LOOKUPS
+from citadelle.model.network.flows import FLOWS, LOOKUPS
+from citadelle.model.network.listeners import DOORS, Door
 from citadelle.model.settings import FROZEN
-from citadelle.prove.audit import limits, rights
-from citadelle.prove.audit.controls import CONTROLS
+from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_DOORS
 from tasks import namespace
 from tests.unit import factory
 
@@ -284,11 +283,11 @@ def test_nobody_is_told_to_enter_an_unverified_bundle(page: Path) -> None:
 
 def test_differences_name_all_that_runs_inside_a_component():
     """And only files that exist."""
-    page = (ROOT / "docs/differences.md").read_text()
-    named = {*re.findall(r"`(\w+/[\w.-]+)`", page)} - {"dcs/etcd3.py"}
-    patterns = ("*/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")
-    inside = {"/".join(p.parts[-2:]) for one in patterns for p in ROOT.glob(f"docker/{one}")}
+    page, docker = (ROOT / "docs/differences.md").read_text(), ROOT / "docker"
+    named = {*re.findall(r"`(\w+/[\w./-]+)`", page)} - {"dcs/etcd3.py"}
+    patterns = ("**/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")
+    inside = {str(p.relative_to(docker)) for one in patterns for p in docker.glob(one)}
 
-    assert inside - named == {"announce/announce.c"}
+    assert inside - named == {"extension/announce.c"}
     for name in named:
         assert (ROOT / "docker" / name).is_file()

@@ -11,8 +11,9 @@ import noxfile  # noqa: F401  # registers its sessions
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Member
-from citadelle.model import env, env_file, migration
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file, migration
 from tasks import namespace
 from tests.operator import change_env, invoke
 from tests.unit.observe.test_status import replica, seen

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from invoke.parser.parser import Parser
 
-from citadelle.model import moments
+from citadelle.model.parsing import timestamps
 from tasks import namespace
 from tests import tutorial
 
@@ -29,7 +29,7 @@ def test_noted_time_is_one_that_restore_reads() -> None:
     text = subprocess.check_output(["env", "TZ=EST5", *shlex.split(noted[2])], text=True)
     now = datetime.now(UTC)
 
-    assert abs(now - moments.parse(text.strip(), now)) < timedelta(minutes=1)
+    assert abs(now - timestamps.parse(text.strip(), now)) < timedelta(minutes=1)
 
 
 def test_page_shows_the_restored_rows() -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from citadelle.model.flows import Flow
-from citadelle.model.networks import NETWORKS
-from citadelle.prove.wire.judgement import Fault, Judgement
-from citadelle.prove.wire.needles import PROXY_V2
-from citadelle.prove.wire.summary import WATCHED
-from citadelle.prove.wire.verdict import Result, analyse
+from citadelle.lab.wire.canaries import PROXY_V2
+from citadelle.lab.wire.judgement import Fault, Judgement
+from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.verdict import Result, analyse
+from citadelle.model.network.flows import Flow
+from citadelle.model.topology.networks import NETWORKS
 from tests.unit import factory, pcaps
 from tests.unit.pcaps import EPHEMERAL, Talk
 

@@ -12,7 +12,7 @@ import yaml
 
 from citadelle.deploy import images, render
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import Role
+from citadelle.model.topology.roles import Role
 from tests.confined import Confined
 from tests.laboratory import CONTAINERS
 from tests.watch._scenes import MINUTES, SCENES, WELL, Scene

@@ -9,7 +9,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy.context import JOBS
 from citadelle.model.cluster import Cluster
-from citadelle.model.places import kind_of
+from citadelle.model.topology.inventory import kind_of
 from tests.laboratory import NODES
 
 pytestmark = pytest.mark.essential

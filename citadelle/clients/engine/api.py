@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import cli, hosts
-from citadelle.model.located import Machine
+from citadelle.model.topology.machine import Machine
 
 Json = dict[str, Any]
 # It only reads: an engine that takes longer is stuck.

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 # What a failed command said, at most; the rest is in the component's own log.
 ERROR_LINES = 8

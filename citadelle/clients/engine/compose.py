@@ -13,7 +13,7 @@ import yaml
 
 from citadelle.base import files
 from citadelle.clients.engine import api, cli, containers, hosts, images, podman, system
-from citadelle.model.located import Located, Machine
+from citadelle.model.topology.machine import Located, Machine
 
 # It recreates or stops containers; PostgreSQL alone may take a minute to stop.
 SECONDS = 300

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 NEVER = datetime.min.replace(tzinfo=UTC)
 # For what does not wait for a program: an engine that takes longer must not delay a failover.

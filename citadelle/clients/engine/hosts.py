@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from citadelle.clients import tunnel
 from citadelle.clients.engine import proxies
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 Found = TypeVar("Found")
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from citadelle.clients.engine import api, cli, hosts, proxies
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 # A gigabyte by a line of 10 Mbit/s; a build on a slow machine with a slow mirror.
 SECONDS = 1800

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from citadelle.clients.engine import api, cli, hosts, podman
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 
 @dataclass(frozen=True)

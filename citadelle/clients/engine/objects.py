@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from itertools import chain
 
 from citadelle.clients.engine import api, containers, hosts, images, networks, volumes
-from citadelle.model.located import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, Located, Machine
 
 
 def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None) -> list[str]:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from citadelle.clients.engine import api, containers, hosts, podman
 from citadelle.clients.engine.containers import Container, Port
-from citadelle.model.located import HERE, Machine
+from citadelle.model.topology.machine import HERE, Machine
 
 NAMESPACES = ("PidMode", "IpcMode", "UTSMode", "UsernsMode")
 # Those that the engine and Compose write by themselves, and ours.

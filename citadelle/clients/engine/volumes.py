@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from citadelle.clients.engine import api, cli, hosts, podman
-from citadelle.model.located import Located, Machine
+from citadelle.model.topology.machine import Located, Machine
 
 # To delete the files of terabytes.
 REMOVE_SECONDS = 24 * 3600

@@ -15,9 +15,9 @@ from cryptography import x509
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import Certificate, certificates
-from citadelle.model.roles import Role
 from citadelle.model.topology import Topology
+from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.topology.roles import Role
 from citadelle.pki import chains, store
 from citadelle.pki.chains import Chain
 from citadelle.pki.store import AUTHORITY, NEXT

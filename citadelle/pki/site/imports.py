@@ -12,7 +12,7 @@ from citadelle import pki
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import Certificate
+from citadelle.model.topology.certificate_specs import Certificate
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
 from citadelle.pki.site import anchors, judgment, requests, service

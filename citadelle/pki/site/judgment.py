@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import Certificate
 from citadelle.model.topology import LOAD_BALANCERS
+from citadelle.model.topology.certificate_specs import Certificate
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain, extension
 from citadelle.pki.site.folder import ANCHORS, SERVED, WANTED, Folder, Shown, entrances, folders

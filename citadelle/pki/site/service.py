@@ -12,7 +12,7 @@ from cryptography import x509
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import Certificate
+from citadelle.model.topology.certificate_specs import Certificate
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
 from citadelle.pki.policy import Pair, Validity

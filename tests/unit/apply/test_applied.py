@@ -8,7 +8,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from citadelle import pki
-from citadelle.apply import applied, desired, planning
+from citadelle.apply import applied
+from citadelle.apply.plan import desired, planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
@@ -121,6 +122,6 @@ def test_bucket_is_given_up_with_its_secret(homes, etcd):
     wanted = desired.of(cluster := Cluster.load(home))
     seen = replace(seen, health=Model(wanted).observe().health)
 
-    found = planning.explained(cluster, planning.Plan(planning.plan(wanted, seen), wanted, seen))
+    found = planner.explained(cluster, planner.Plan(planner.plan(wanted, seen), wanted, seen))
 
     assert "remove backup1-s3" in [f"{one.kind} {one.target}" for one in found.actions]

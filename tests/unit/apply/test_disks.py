@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from citadelle.apply.actions import Change, Kind
-from citadelle.apply.plan import plan
+from citadelle.apply.plan.actions import Change, Kind
+from citadelle.apply.plan.diff import plan
+from citadelle.audit.controls.rights import expected
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import compose, delivery, disks
-from citadelle.prove.audit.rights import expected
+from citadelle.deploy import compose, delivery, disk_checks
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
 
@@ -55,7 +55,7 @@ def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
     """No outage, and the plan names both places."""
     cluster, model = factory.cluster(ready.home, **DISKS), Model(wanted(ready.home))
     places = dict.fromkeys(delivery.volumes(factory.topology()), "")
-    moves = tuple(disks.moves(cluster, cluster.topology.machines[0], places))
+    moves = tuple(disk_checks.moves(cluster, cluster.topology.machines[0], places))
     actions = plan(wanted(ready.home, **DISKS), replace(model.observe(), moves=moves))
 
     assert [(action.kind, action.target) for action in actions] == [
@@ -79,4 +79,4 @@ def test_images_without_python_are_upgraded_first(ready, monkeypatch):
     monkeypatch.setattr(engine.api, "listed", lambda *_: [])
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
-        disks.check(factory.cluster(ready.home, **DISKS))
+        disk_checks.check(factory.cluster(ready.home, **DISKS))

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from citadelle import pki
-from citadelle.apply import executor, join, leave
+from citadelle.apply import executor
+from citadelle.apply.nodes import join, leave
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import Member as EtcdMember
@@ -15,7 +16,8 @@ from citadelle.clients.patroni import Member
 from citadelle.deploy import containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import journal, status
+from citadelle.observe import status
+from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
@@ -76,7 +78,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(executor, "rolling_only", Status.require)
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(pki, "require", lambda _: None)
-    monkeypatch.setattr(journal, "refuse", lambda *_: None)
+    monkeypatch.setattr(dr_state, "refuse", lambda *_: None)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: found.followers)
     monkeypatch.setattr(preflight, "with_data", lambda _: set())
     return found

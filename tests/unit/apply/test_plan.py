@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from citadelle import pki
-from citadelle.apply import desired, rollout
-from citadelle.apply.actions import Change, Kind
-from citadelle.apply.plan import plan
-from citadelle.apply.rollout import Scope
+from citadelle.apply.plan import desired, rollout
+from citadelle.apply.plan.actions import Change, Kind
+from citadelle.apply.plan.diff import plan
+from citadelle.apply.plan.rollout import Scope
 from citadelle.base.workspace import Home
 from citadelle.deploy.delivery import Delivered
-from citadelle.model.places import kind_of
+from citadelle.model.topology.inventory import kind_of
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
 

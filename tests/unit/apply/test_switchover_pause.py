@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply.drain import Wait
-from citadelle.apply.pause import paused
-from citadelle.apply.transactions import Patience
+from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.pause import paused
+from citadelle.apply.switchover.transactions import Patience
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home

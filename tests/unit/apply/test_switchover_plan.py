@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from citadelle.apply import switchover
-from citadelle.apply.switchover import LAG_BYTES, choose
+from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover.switchover import LAG_BYTES, choose
 from citadelle.model.topology import Topology
 from tests.unit import factory
 

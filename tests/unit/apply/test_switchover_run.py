@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 
-from citadelle.apply import switchover
+from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -88,7 +88,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(switchover.unlogged, "warning", lambda *_: "")
     monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
-    monkeypatch.setattr("citadelle.apply.pause.Pause.left", lambda _: PATIENCE_SECONDS)
+    monkeypatch.setattr("citadelle.apply.switchover.pause.Pause.left", lambda _: PATIENCE_SECONDS)
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", PATIENCE_SECONDS)
     return cluster
 

@@ -2,7 +2,7 @@
 
 import httpx
 
-from citadelle.apply import switchover
+from citadelle.apply.switchover import switchover
 from citadelle.clients.patroni import Patroni
 
 

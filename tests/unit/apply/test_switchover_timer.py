@@ -9,8 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply import deadman
-from citadelle.apply.deadman import ARMED, DISARM, LIMIT_SECONDS, TIMER, Switch, timer_arguments
+from citadelle.apply.switchover import resume_timer
+from citadelle.apply.switchover.resume_timer import (
+    ARMED,
+    DISARM,
+    LIMIT_SECONDS,
+    TIMER,
+    Switch,
+    timer_arguments,
+)
 from citadelle.base.workspace import ROOT
 from citadelle.clients.pgbouncer import Database
 from tests.unit.factory import CLUSTER
@@ -153,7 +160,7 @@ def test_timer_knows_its_own_databases() -> None:
     databases = [Database(pooler, "app", False, False) for pooler in ("pgbouncer1", "pgbouncer2")]
     arguments = timer_arguments(Switch(CLUSTER.topology, TOKEN), databases, "pgbouncer1")
 
-    assert arguments[1:3] + arguments[5:] == [TOKEN, str(deadman.TIMER_SECONDS), "app"]
+    assert arguments[1:3] + arguments[5:] == [TOKEN, str(resume_timer.TIMER_SECONDS), "app"]
     secrets = [s.reveal() for s in CLUSTER.settings.secrets().values()]
     assert not any(secret in argument for secret in secrets for argument in arguments)
 
@@ -164,4 +171,4 @@ def test_limit_is_not_above_the_login_timeout() -> None:
     found = re.search(r"^client_login_timeout = (\d+)$", template, re.MULTILINE)
 
     assert found is not None
-    assert deadman.TIMER_SECONDS < LIMIT_SECONDS <= int(found[1])
+    assert resume_timer.TIMER_SECONDS < LIMIT_SECONDS <= int(found[1])

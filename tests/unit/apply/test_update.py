@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from citadelle.apply import executor, update
-from citadelle.apply.node_restart import Roll
+from citadelle.apply.nodes.node_restart import Roll
 from citadelle.apply.update import News
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps

@@ -16,7 +16,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from citadelle.recovery import target
+from citadelle.recovery.restore import target
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()

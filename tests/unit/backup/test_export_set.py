@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.backup.export_set import MANIFEST, ExportSet
 from citadelle.base.errors import CitadelleError
-from citadelle.model.variables import Secret
+from citadelle.model.parsing.variables import Secret
 
 KEY, NAME = Secret("la-clé-du-dépôt"), "depot/backup/main/1/bundle/1"
 

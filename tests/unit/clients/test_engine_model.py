@@ -7,7 +7,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.clients.engine import compose, podman
-from citadelle.model import places
+from citadelle.model.topology import inventory
 from tests.several import SEVERAL
 from tests.unit.composed import SERVICES, composed
 
@@ -16,9 +16,9 @@ def test_engine_of_a_machine():
     """Each has its own, or none; an unknown one is refused."""
     text = SEVERAL.replace("ssh: srv2,", "ssh: srv2, engine: Podman,")
 
-    assert [one.engine for one in places.parse(text).machines][1:] == ["podman", ""]
+    assert [one.engine for one in inventory.parse(text).machines][1:] == ["podman", ""]
     with pytest.raises(CitadelleError, match="« lxc » n'est ni docker ni podman"):
-        places.parse(text.replace("Podman", "lxc"))
+        inventory.parse(text.replace("Podman", "lxc"))
 
 
 @pytest.mark.parametrize("for_podman", [False, True])
@@ -75,4 +75,4 @@ def test_only_clients_build_docker_commands():
         if getattr(node.elts[0], "value", None) == "docker"
     ]
 
-    assert found == ["prove/audit/reads.py"]
+    assert found == ["audit/reads.py"]

@@ -9,7 +9,7 @@ import signal
 import pytest
 from invoke.exceptions import Exit
 
-from citadelle.apply import lifecycle, readiness, removal
+from citadelle.apply import bootstrap, readiness, teardown
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals
@@ -69,9 +69,9 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(engine, "remove", remove)
     monkeypatch.setattr(engine.volumes, "find", lambda *_, **__: [])
     with pytest.raises(
-        removal.NetworksLeftError, match=r"3 objets supprimés ; restent : pg \(docker"
+        teardown.NetworksLeftError, match=r"3 objets supprimés ; restent : pg \(docker"
     ):
-        removal.destroy("citadelle", "0123")
+        teardown.destroy("citadelle", "0123")
 
     assert there == {"container": [], "network": ["pg"], "volume": []}
 
@@ -98,14 +98,14 @@ def test_restart_takes_machines_only(
 ) -> None:
     """A network that restarts is another one: those that live in it stay in the dead one."""
     with pytest.raises(CitadelleError, match=f"Nœud inconnu : {node}"):
-        lifecycle.restart(ready, node)
+        bootstrap.restart(ready, node)
 
     assert asked == []
 
 
 def test_restart_leaves_the_network(ready: Cluster, asked: list[tuple[str, ...]]) -> None:
     """PostgreSQL, its gateway, and what is beside them."""
-    lifecycle.restart(ready, "pg1")
+    bootstrap.restart(ready, "pg1")
 
     names = [f"citadelle-pg1{part}" for part in ("", "-gw", "-log", "-agent", "-metrics")]
     assert asked == [("restart", "--time=60", *names)]

@@ -11,8 +11,8 @@ from invoke.exceptions import Exit
 from invoke.tasks import Task
 
 from citadelle.commands import dr
-from citadelle.prove.chaos import command, drills
-from citadelle.prove.chaos.fault import Fault
+from citadelle.lab.faults import command, drills
+from citadelle.lab.faults.fault import Fault
 from tests.unit import factory
 
 DRILLS = (dr.drill_remote, dr.drill_node, dr.drill_link, dr.drill_site)

@@ -10,13 +10,13 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import Task
 
-from citadelle.apply import lifecycle
+from citadelle.apply import bootstrap
+from citadelle.audit import run
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.commands import proofs
-from citadelle.prove.audit import run as audit_run
-from citadelle.prove.wire import prove
+from citadelle.lab.wire import prove
 from tests.unit import factory
 
 FILES = ("audit.html", "audit.json", "wire.html", "wire.json", "chaos.json")
@@ -29,7 +29,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
         (tmp_path / name).write_text("ancien", encoding="utf-8")
     monkeypatch.setattr("citadelle.base.pages.REPORTS", tmp_path)
     monkeypatch.setattr(proofs, "current_cluster", lambda: factory.cluster(Home(tmp_path)))
-    for module, name in ((engine, "require"), (lifecycle, "create"), (audit_run, "run")):
+    for module, name in ((engine, "require"), (bootstrap, "create"), (run, "run")):
         monkeypatch.setattr(module, name, refuse)
     return tmp_path
 

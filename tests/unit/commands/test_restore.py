@@ -8,8 +8,8 @@ from invoke.exceptions import Exit
 
 from citadelle.base.errors import CitadelleError
 from citadelle.commands import restore
-from citadelle.model.quoting import suffixed
-from citadelle.recovery import aside, in_place, one_database, swap
+from citadelle.model.parsing.quoting import suffixed
+from citadelle.recovery.restore import in_place, one_database, side_copy, swap
 from tests.unit import factory
 
 
@@ -24,7 +24,7 @@ def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> 
 def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before any copy is made, with those that there are."""
     monkeypatch.setattr(restore, "current_cluster", factory.cluster)
-    monkeypatch.setattr(aside, "bring", lambda *_: pytest.fail("restored"))
+    monkeypatch.setattr(side_copy, "bring", lambda *_: pytest.fail("restored"))
 
     with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)\.\s.*« invoke up »"):
         restore.restore(Context(), "hier", base="dpi")

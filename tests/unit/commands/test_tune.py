@@ -9,8 +9,9 @@ from invoke.context import Context
 
 from citadelle.base.workspace import Home
 from citadelle.commands import shared, tune
-from citadelle.model import env, sizing
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import sizing
 
 
 def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home:

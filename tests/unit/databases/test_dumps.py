@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.databases import dropping, dump_files, dump_text, loading
-from citadelle.databases.dump_rewrite import Rewriter, Roles
-from citadelle.databases.dump_survey import Survey
-from citadelle.model.quoting import unlisted
+from citadelle.databases import dropping
+from citadelle.databases.dump import dump_text, loading, reader
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.rewrite import Rewriter, Roles
+from citadelle.model.parsing.quoting import unlisted
 
 END = "\n-- PostgreSQL database dump complete\n"
 ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
@@ -174,8 +175,8 @@ def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
     """PowerShell takes UTF-8 for the console's code page."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
-    assert dump_files.kind(path) is dump_files.Kind.DUMP
-    assert b"".join(dump_files.lines(None, "", path, lambda _: None)).decode() == DUMP
+    assert reader.kind(path) is reader.Kind.DUMP
+    assert b"".join(reader.lines(None, "", path, lambda _: None)).decode() == DUMP
 
 
 @pytest.mark.parametrize(
@@ -197,4 +198,4 @@ def test_a_damaged_file_is_no_script(tmp_path, data, said):
     (path := tmp_path / "x.sql").write_bytes(data)
 
     with pytest.raises(CitadelleError, match=said):
-        dump_files.kind(path, script=True)
+        reader.kind(path, script=True)

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from citadelle.deploy import render
-from citadelle.prove.wire import alert_receivers
+from citadelle.lab.wire import alert_receivers
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal

@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from citadelle.deploy import render
-from citadelle.model.networks import NETWORKS
-from citadelle.model.roles import TOOLS
+from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology.roles import TOOLS
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG
 from tests.unit.composed import SERVICES, SOURCE, VALUES, VARIABLES, WITH_DATA, WITH_LOG, composed
 from tests.unit.factory import CLUSTER

@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.deploy import reloadable, render
 from citadelle.deploy.reloadable import Effect
-from citadelle.model.roles import Role
+from citadelle.model.topology.roles import Role
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal

@@ -10,8 +10,8 @@ import pytest
 
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
-from citadelle.model.inventory import TRUSTED
-from citadelle.model.roles import UID, Container, Role
+from citadelle.model.topology.certificate_specs import TRUSTED
+from citadelle.model.topology.roles import UID, Container, Role
 from tests.laboratory import READERS
 from tests.unit import factory
 from tests.unit.pki_home import ALL

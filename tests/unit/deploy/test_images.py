@@ -63,12 +63,12 @@ def test_testing_s_packages_are_never_older_than_they_were() -> None:
 
 def test_pooler_tracks_what_postgresql_announces() -> None:
     """Announced only, a setting is lost at each transaction; tracked only, it stays for others."""
-    library = (images.SOURCES / "announce" / "settings.c").read_text()
+    library = (images.SOURCES / "extension" / "settings.c").read_text()
     pooler = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     [(tracked, parts)] = re.findall(r"track_extra_parameters = (.+){% for .+\((\d+)\)", pooler)
 
     assert re.findall(r'^\t"(\w+)",$', library, re.MULTILINE) == tracked.split(", ")
-    assert f"#define PARTS {parts}\n" in (images.SOURCES / "announce/descriptions.c").read_text()
+    assert f"#define PARTS {parts}\n" in (images.SOURCES / "extension/descriptions.c").read_text()
 
 
 DIGEST = "debian@sha256:" + "0" * 64

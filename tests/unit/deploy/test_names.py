@@ -11,7 +11,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import compose, render
 from citadelle.machines import dns
-from citadelle.model import firewall, names
+from citadelle.model.network import dns_names, firewall
 from tests.unit import factory
 
 NAME = "serveur.hopital.test"
@@ -78,7 +78,7 @@ def test_tls_verifies_the_name(container, path, line):
 def test_certificate_may_bear_another_name():
     """The DNS is asked for one, TLS for the other."""
     topology = factory.topology(ALERT_MAIL_ADDRESS=NAME, ALERT_MAIL_NAME="relais.test", **MAIL)
-    ((server,),) = names.resolving(topology).values()
+    ((server,),) = dns_names.resolving(topology).values()
 
     assert server.name == NAME
     assert services(topology)["watch1-net"]["extra_hosts"]["relais.test"] == server.virtual
@@ -113,7 +113,7 @@ def test_answer_is_not_followed(monkeypatch, answer):
     monkeypatch.setattr(resolver, "lookup", lambda _: [*map(IPv4Address, next(answers))])
     server = resolver.Server(0, NAME, 6514, "10.209.66.238", 0)
     for _ in range(2):
-        resolver.update(server, names.forbidden(EVERYTHING.settings))
+        resolver.update(server, dns_names.forbidden(EVERYTHING.settings))
 
     assert len(loaded) == 1
     assert [*server.seen] == [IPv4Address("192.0.2.5")]

@@ -14,7 +14,7 @@ from jinja2 import UndefinedError
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
-from citadelle.model.roles import OPERATOR, Container
+from citadelle.model.topology.roles import OPERATOR, Container
 from citadelle.observe import show
 from tests.laboratory import CONTAINERS
 from tests.unit import factory

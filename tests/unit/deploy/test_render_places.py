@@ -7,9 +7,9 @@ import re
 import pytest
 
 from citadelle.deploy import context, render
-from citadelle.model import env_file, places
 from citadelle.model.cluster import described
-from citadelle.model.topology import Topology
+from citadelle.model.env import env_file
+from citadelle.model.topology import Topology, inventory
 from tests.laboratory import CONTAINERS, HAPROXY, PG
 from tests.several import SEVERAL
 from tests.unit import factory
@@ -57,7 +57,7 @@ def test_reads_prefer_the_own_datacentre(
 @pytest.mark.parametrize("pooling", ["souple", "strict"])
 def test_who_shares_a_machine_with_a_pooler_enters(pooling: str) -> None:
     """Its applications come from the same address: they have no certificate to show."""
-    topology = described(env_file.parse(factory.env(POOLING=pooling)), places.parse(SEVERAL))
+    topology = described(env_file.parse(factory.env(POOLING=pooling)), inventory.parse(SEVERAL))
     found = text("pg1", "pg_hba.conf", topology)
     proven = re.findall(r"^hostssl .* (\S+)/32 +scram-sha-256 clientcert=verify-ca$", found, re.M)
 

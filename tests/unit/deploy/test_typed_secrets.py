@@ -15,14 +15,15 @@ from passlib.hash import sha512_crypt
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
+from citadelle.audit import run
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.databases import accounts
 from citadelle.deploy import compose, render, secret_scan
-from citadelle.model import env, env_file
-from citadelle.model.credentials import LENT, held_by
-from citadelle.model.roles import Role
-from citadelle.prove.audit import run
+from citadelle.model import env
+from citadelle.model.env import env_file
+from citadelle.model.topology.credentials import LENT, held_by
+from citadelle.model.topology.roles import Role
 from tests.unit import factory
 from tests.unit.env_files import refusal, write_env
 

@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
-from citadelle.apply import maintenance_plan
+from citadelle.apply.maintenance import maintenance_plan
+from citadelle.audit import deviations
+from citadelle.audit.controls import encryption
 from citadelle.machines import hardening
-from citadelle.model import credentials, places
-from citadelle.model.topology import Topology
-from citadelle.prove.audit import deviations, encryption
+from citadelle.model.topology import Topology, credentials, inventory
 from tests.several import SEVERAL
 from tests.unit import factory
 
@@ -77,6 +77,6 @@ def test_digest_is_that_of_earlier_releases():
 )
 def test_machine_that_cannot_be_drained(removed, said):
     """What would go with it is named."""
-    topology = Topology(factory.CLUSTER.settings, places.parse(SEVERAL.replace(removed, "")))
+    topology = Topology(factory.CLUSTER.settings, inventory.parse(SEVERAL.replace(removed, "")))
 
     assert [*maintenance_plan.refusals(topology, "srv1")] == said

@@ -18,8 +18,8 @@ from citadelle.clients import engine, volumes
 from citadelle.deploy import compose
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.model.credentials import KEPT
 from citadelle.model.settings import FROZEN
+from citadelle.model.topology.credentials import KEPT
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()

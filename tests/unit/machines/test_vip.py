@@ -12,19 +12,20 @@ import pytest
 from vip import health, holder
 
 from citadelle import pki
-from citadelle.apply import desired
-from citadelle.apply.actions import Kind
-from citadelle.apply.plan import plan
+from citadelle.apply.plan import desired
+from citadelle.apply.plan.actions import Kind
+from citadelle.apply.plan.diff import plan
+from citadelle.audit.controls.vip import table_faults
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.machines import matrix, vip
-from citadelle.model import env_file, places
 from citadelle.model.cluster import Cluster, described
-from citadelle.model.firewall import with_vip
-from citadelle.model.inventory import certificates
-from citadelle.model.roles import Role
-from citadelle.prove.audit.vip import table_faults
+from citadelle.model.env import env_file
+from citadelle.model.network.firewall import with_vip
+from citadelle.model.topology import inventory
+from citadelle.model.topology.certificate_specs import certificates
+from citadelle.model.topology.roles import Role
 from tests.several import SEVERAL
 from tests.unit import factory
 from tests.unit.apply._model import Model
@@ -34,7 +35,9 @@ ADDRESS = "198.18.0.100"
 
 def topology(address=f"{ADDRESS}/24", machines=SEVERAL):
     """Return three servers, of which srv1 and srv3 have entrances."""
-    return described(env_file.parse(factory.env(VIRTUAL_ADDRESS=address)), places.parse(machines))
+    return described(
+        env_file.parse(factory.env(VIRTUAL_ADDRESS=address)), inventory.parse(machines)
+    )
 
 
 @pytest.mark.parametrize(

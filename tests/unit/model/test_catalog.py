@@ -6,8 +6,10 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.model import catalog_edit, catalog_file, pools, quoting
-from citadelle.model.catalog import Access, Profile
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import Access, Profile, catalog_file
+from citadelle.model.network import pools
+from citadelle.model.parsing import quoting
 from tests.unit import factory
 
 EXAMPLE = (ROOT / "databases.example.yml").read_text(encoding="utf-8")

@@ -11,9 +11,12 @@ from dotenv import dotenv_values
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import env, env_file, passwords, rules_places
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file
+from citadelle.model.parsing import passwords
 from citadelle.model.settings import FIELDS
+from citadelle.model.validation import inventory_rules
 from tests.laboratory import NODES
 
 EXAMPLE = env.EXAMPLE.read_text(encoding="utf-8")
@@ -94,7 +97,7 @@ def test_filled_examples_are_the_laboratory(home: Home) -> None:
     found = Cluster.load(home).topology
 
     assert found.nodes == NODES
-    assert list(rules_places.warned(found)) == []
+    assert list(inventory_rules.warned(found)) == []
 
 
 def test_secrets_are_distinct() -> None:

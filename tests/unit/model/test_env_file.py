@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model import env_file
+from citadelle.model.env import env_file
 from tests.unit.env_files import write_env
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model import env_file, places
 from citadelle.model.cluster import described
-from citadelle.model.firewall import entrances
-from citadelle.model.topology import Topology
+from citadelle.model.env import env_file
+from citadelle.model.network.firewall import entrances
+from citadelle.model.topology import Topology, inventory
 from tests.several import SEVERAL
 from tests.unit import factory
 
@@ -15,7 +15,7 @@ from tests.unit import factory
 @pytest.fixture(scope="module")
 def several() -> Topology:
     """Three machines in two datacentres."""
-    return described(env_file.parse(factory.env()), places.parse(SEVERAL))
+    return described(env_file.parse(factory.env()), inventory.parse(SEVERAL))
 
 
 def test_laboratory_is_open_to_applications_only() -> None:
@@ -47,7 +47,7 @@ def test_between_machines(several: Topology) -> None:
 def test_collector() -> None:
     """Hears of the machines that have a PostgreSQL."""
     found = described(
-        env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9")), places.parse(SEVERAL)
+        env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9")), inventory.parse(SEVERAL)
     )
     last = entrances(found)[-1]
 

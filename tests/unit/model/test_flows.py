@@ -7,10 +7,10 @@ from ipaddress import ip_address
 import pytest
 
 from citadelle.base.workspace import ROOT
-from citadelle.model import flows
-from citadelle.model.flows import FLOWS, Flow, Party
-from citadelle.model.networks import ATTACHED, NETWORKS
+from citadelle.model.network import flows
+from citadelle.model.network.flows import FLOWS, Flow, Party
 from citadelle.model.settings import FIELDS
+from citadelle.model.topology.networks import ATTACHED, NETWORKS
 from tests.unit import factory
 
 # An application is on the published side, the house's collector beyond the only way out.

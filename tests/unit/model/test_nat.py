@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from citadelle.model import nat, places
-from citadelle.model.topology import Topology
+from citadelle.model.network import nat
+from citadelle.model.topology import Topology, inventory
 from tests.several import SEVERAL
 from tests.unit import factory
 
-SPREAD = Topology(factory.topology().settings, places.parse(SEVERAL))
+SPREAD = Topology(factory.topology().settings, inventory.parse(SEVERAL))
 HERE, THERE = SPREAD.machines[0].address, SPREAD.machines[1].address
 
 

@@ -7,8 +7,8 @@ import re
 import pytest
 
 from citadelle.deploy import render
-from citadelle.model import open_files
-from citadelle.model.roles import Role
+from citadelle.model.topology import open_files
+from citadelle.model.topology.roles import Role
 from tests.unit import composed, factory
 
 LARGEST = {"PG_MAX_CONNECTIONS": "5000", "PG_MEMORY_MB": "65536", "PGBOUNCER_MAX_CLIENTS": "50000"}

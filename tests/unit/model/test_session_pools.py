@@ -6,7 +6,8 @@ import re
 import pytest
 
 from citadelle.base.workspace import ROOT
-from citadelle.model import env_file, pools
+from citadelle.model.env import env_file
+from citadelle.model.network import pools
 from citadelle.observe import pooling
 from tests.unit import factory
 

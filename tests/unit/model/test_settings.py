@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model import env_file
+from citadelle.model.env import env_file
 from tests.unit import factory
 from tests.unit.env_files import refusal
 

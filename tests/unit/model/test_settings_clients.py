@@ -7,7 +7,7 @@ from contextlib import nullcontext
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model import env_file
+from citadelle.model.env import env_file
 from tests.unit import factory
 
 LINE = "hostssl app rapports 192.0.2.0/24 scram-sha-256"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model.env_file import parse
+from citadelle.model.env.env_file import parse
+from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, Settings
-from citadelle.model.variables import Secret
 from tests.unit import factory
 from tests.unit.env_files import WEAK, refusal
 

@@ -7,9 +7,9 @@ import random
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model import sizing, tuning
-from citadelle.model.sizing import Size
-from citadelle.model.topology import Topology
+from citadelle.model.settings import tuning
+from citadelle.model.topology import Topology, sizing
+from citadelle.model.topology.sizing import Size
 from tests.unit import factory
 
 LARGE = Size(memory_mb=28 * 1024, processors=16, disk_mb=500 * 1024)

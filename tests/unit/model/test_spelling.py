@@ -11,8 +11,10 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model import env, env_file, places
+from citadelle.model import env
+from citadelle.model.env import env_file
 from citadelle.model.settings import FIELDS
+from citadelle.model.topology import inventory
 from tests.unit import factory
 from tests.unit.env_files import refusal, write_env
 
@@ -133,7 +135,7 @@ def test_saved_machines_are_the_same(tmp_path: Path, save: Callable[[str], bytes
     """The same editor saves both files."""
     (file := tmp_path / "machines.yml").write_bytes(save(factory.EXAMPLE))
 
-    assert places.load(file) == places.parse(factory.EXAMPLE)
+    assert inventory.load(file) == inventory.parse(factory.EXAMPLE)
 
 
 @pytest.mark.parametrize(

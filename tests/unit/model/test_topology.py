@@ -7,10 +7,9 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from citadelle.model import places
-from citadelle.model.endpoints import Endpoint, endpoints
-from citadelle.model.networks import ATTACHED, NETWORKS
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, inventory
+from citadelle.model.topology.endpoints import Endpoint, published_endpoints
+from citadelle.model.topology.networks import ATTACHED, NETWORKS
 from tests.laboratory import HAPROXY, NODES, PG, PGBOUNCER
 from tests.unit import factory
 
@@ -101,7 +100,7 @@ def test_nodes_of_two_machines_have_the_same_port() -> None:
     line = "  {}: {{address: 192.0.2.{}, datacenter: dc1, nodes: {{{}1: {}, haproxy{}: }}}}\n"
     machines = "datacenters: [dc1]\nmachines:\n"
     machines += line.format("srv1", 1, "etcd", "", 1) + line.format("srv2", 2, "pgbouncer", "", 2)
-    found = endpoints(TOPOLOGY.settings, places.parse(machines))
+    found = published_endpoints(TOPOLOGY.settings, inventory.parse(machines))
 
     assert len({e.port for e in found if e.service == "rw"}) == 1
 

@@ -7,10 +7,12 @@ import re
 import pytest
 import yaml
 
+from citadelle.audit.controls import parameters
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import compose, render
-from citadelle.model import env_file, pg_values, tuning
-from citadelle.prove.audit import parameters
+from citadelle.model.env import env_file
+from citadelle.model.parsing import pg_values
+from citadelle.model.settings import tuning
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 

@@ -3,13 +3,14 @@
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model import catalog_file, places
+from citadelle.model.catalog import catalog_file
+from citadelle.model.topology import inventory
 
 LEVELS = (f"  a{n}: &a{n} {{<<: [{', '.join([f'*a{n - 1}'] * 9)}]}}\n" for n in range(1, 12))
 MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
 
 
-@pytest.mark.parametrize("parse", [catalog_file.parse, places.parse])
+@pytest.mark.parametrize("parse", [catalog_file.parse, inventory.parse])
 @pytest.mark.parametrize("text", [MERGES, "a: &a {<<: *a}", "[" * 10**5], ids=range(3))
 def test_without_bound(parse, text):
     """Refused before it is expanded."""

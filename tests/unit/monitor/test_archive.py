@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 from backup.timelines import Branch
 from backup.wal_index import name
+from failover.keys import read
 from monitor import archive, repository
-from succession.keys import read
 
-from tests.unit.succession_lab import PREFIX, Etcd
+from tests.unit.failover_lab import PREFIX, Etcd
 
 PRIMARY = {"role": "primary", "timeline": 3}
 REPLICA = {"role": "replica", "timeline": 3, "replication_state": "streaming"}

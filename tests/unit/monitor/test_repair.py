@@ -6,10 +6,10 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from failover.keys import read
 from monitor import repair, replica
-from succession.keys import read
 
-from tests.unit.succession_lab import CONFIG, PREFIX, SYNC, Etcd
+from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
 PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
 

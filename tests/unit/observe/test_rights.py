@@ -5,8 +5,7 @@ import io
 
 import pytest
 
-from citadelle.observe import entrances, rights_report
-from citadelle.observe.rights import Access, Account, Right
+from citadelle.observe.rights import Access, Account, Right, hba_rules, rights_report
 
 HBA = """
 # commentaire
@@ -32,9 +31,9 @@ hostssl   all   all   all   trust
 )
 def test_first_line_decides(role, groups, wanted):
     """A quoted name is a name; what follows a refusal for all is never read."""
-    found = entrances.ways(entrances.lines(HBA), role, groups, ["app"])
+    found = hba_rules.ways(hba_rules.lines(HBA), role, groups, ["app"])
 
-    assert [*map(entrances.shown, found)] == wanted
+    assert [*map(hba_rules.shown, found)] == wanted
 
 
 @pytest.mark.parametrize(

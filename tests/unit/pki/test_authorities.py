@@ -10,7 +10,7 @@ import pytest
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import PLANES
+from citadelle.model.topology.certificate_specs import PLANES
 from tests.unit import factory
 from tests.unit.pki_home import NOW, contents, copy, copy_pair, names, stored
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import PLANES
+from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import policy, store
 from citadelle.pki.store import Kind
 from tests.laboratory import READERS

@@ -12,7 +12,7 @@ from cryptography.x509 import verification as v
 
 from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.model.inventory import PLANES, Certificate
+from citadelle.model.topology.certificate_specs import PLANES, Certificate
 from citadelle.pki import policy
 from citadelle.pki import store as pki_store
 from tests.unit import factory

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
+from citadelle.audit.controls import certificates
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -18,7 +19,6 @@ from citadelle.deploy import delivery
 from citadelle.pki import overlap
 from citadelle.pki.site import imports, service
 from citadelle.pki.site.folder import PLANES, Folder
-from citadelle.prove.audit import certificates
 from tests.unit import factory
 from tests.unit.site_lab import Lab
 

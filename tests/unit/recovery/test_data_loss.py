@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from citadelle.recovery.data_loss import UNKNOWN, Received, bound
-from citadelle.recovery.sight import received
+from citadelle.recovery.dr.assessment import received
+from citadelle.recovery.dr.data_loss import UNKNOWN, Received, bound
 
 NOON = datetime(2026, 11, 28, 12, tzinfo=UTC)
 LATER = NOON + timedelta(seconds=4)

@@ -4,28 +4,28 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import lifecycle, readiness, revive
+from citadelle.apply import bootstrap, readiness, restart_stopped
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.deploy import containers
-from citadelle.observe import journal
-from citadelle.recovery import failback, fence, quorum
+from citadelle.observe.operations import dr_state
+from citadelle.recovery.dr import failback, fence, quorum
 from tests.laboratory import NAMES
 from tests.unit import factory
 
 
 def fail_back(monkeypatch, home, restarting):
     """Fail back to a site where all goes well, but for one container that keeps restarting."""
-    journal.Journal("pg3", "dc1", "2026-01-28T12:00:00+00:00", 2, "au plus 3 s").save(home)
+    dr_state.Journal("pg3", "dc1", "2026-01-28T12:00:00+00:00", 2, "au plus 3 s").save(home)
     seen = dict.fromkeys(NAMES, "healthy") | {restarting: "restarting"}
     monkeypatch.setattr(containers, "health", lambda _cluster: seen)
-    monkeypatch.setattr(revive, "HEALTHY_SECONDS", 0)
+    monkeypatch.setattr(restart_stopped, "HEALTHY_SECONDS", 0)
     for module, name in (
         (quorum, "alone"),
         (fence, "lift"),
         (readiness, "wait_settled"),
-        (lifecycle, "resume_strict"),
+        (bootstrap, "resume_strict"),
         (failback, "_hand_over"),
     ):
         monkeypatch.setattr(module, name, lambda *_: None)
@@ -38,7 +38,7 @@ def test_container_that_keeps_restarting_is_told(monkeypatch, tmp_path):
 
     with pytest.raises(CitadelleError, match="pgbouncer1-metrics : redémarre"):
         fail_back(monkeypatch, home, "pgbouncer1-metrics")
-    assert journal.load(home) is None
+    assert dr_state.load(home) is None
 
 
 def test_remote_site_is_not_waited_for(monkeypatch, tmp_path):

@@ -9,9 +9,9 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.observe import journal
-from citadelle.observe.journal import Journal
-from citadelle.recovery import promote, quorum, sight
+from citadelle.observe.operations import dr_state
+from citadelle.observe.operations.dr_state import Journal
+from citadelle.recovery.dr import assessment, promote, quorum
 from tests.unit import factory
 
 NOON = datetime(2026, 1, 28, 12, tzinfo=UTC)
@@ -27,7 +27,7 @@ def known() -> Journal:
 
 def stopped(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:
     """Have the engine say when the lost site ended."""
-    monkeypatch.setattr(sight, "stopped", lambda _topology, _nodes: end)
+    monkeypatch.setattr(assessment, "stopped", lambda _topology, _nodes: end)
 
 
 @pytest.mark.parametrize(("end", "expected"), [(NOON, False), (LATER, True), (None, True)])
@@ -67,11 +67,11 @@ def test_new_quorum_is_noted_before_it_is_made(
         raise CitadelleError("tué")
 
     monkeypatch.setattr(quorum, "alone", lambda *_: False)
-    monkeypatch.setattr(sight, "lost_nodes", lambda *_: ())
+    monkeypatch.setattr(assessment, "lost_nodes", lambda *_: ())
     monkeypatch.setattr(quorum, "recreate", fail)
     with pytest.raises(CitadelleError, match="tué"):
         promote._quorum(factory.cluster(home), known(), "etcd3")
 
-    found = journal.load(home)
+    found = dr_state.load(home)
     assert found is not None
     assert found.recreated

@@ -14,7 +14,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.etcd import prefix
 from citadelle.deploy import render
-from citadelle.recovery import quorum
+from citadelle.recovery.dr import quorum
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 

@@ -327,7 +327,7 @@ postgresql:
     log_file_mode: "0600"
     log_rotation_age: 1d
     log_rotation_size: 64MB
-    # Jamais plus haut : docker/announce/commit.c se sert d'un avertissement.
+    # Jamais plus haut : docker/extension/commit.c se sert d'un avertissement.
     log_min_messages: warning
     # Dit aussi quel code a écrit la ligne : une fausse ligne de pgAudit (RAISE LOG) se reconnaît.
     log_error_verbosity: verbose

@@ -1,0 +1,323 @@
+"""From files to a running cluster and back: the edge that runs things, in order."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Mapping, Sequence
+from typing import NoReturn
+
+import yaml
+
+from citadelle import pki
+from citadelle.apply import applied, external_state, readiness, reload, subnets
+from citadelle.apply.nodes import disk_moves, election, etcd_leader
+from citadelle.apply.plan import diff, planner
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.clients import dcs, engine, etcd, etcd_users, pgbouncer
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
+from citadelle.deploy.disk_checks import absent as absent_disks
+from citadelle.machines import data_volumes, dns, preflight
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import MAJOR
+from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import Role
+from citadelle.observe import diagnosis, show, status
+from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.observe.snapshot import Status
+
+# PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
+STOP_SECONDS = 60
+
+
+def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
+    """Start the cluster as it is described, from any state; replace at once what differs.
+
+    The containers of ``spare`` serve, and are left as they are.
+
+    Raises:
+        CitadelleError: before anything is touched when something is missing, or naming the
+            step that did not reach its state in time.
+    """
+    dr_state.refuse(cluster.home, "Démarrer")
+    steps, ran = Steps(), _running(cluster)
+    disk_moves.resume(cluster, steps)
+    if absent := absent_disks(cluster):
+        _up_without(cluster, steps, absent, spare)
+    prepare(cluster, steps, spare)
+    restore_state.refuse(cluster)
+    if ran:
+        # First: a certificate may have expired, and who is copied must know who copies it.
+        with contextlib.suppress(CitadelleError):
+            reload_files(cluster)
+    if election.suspended(cluster):
+        with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
+            start(cluster, *cluster.pg)
+            election.hold(cluster)
+    with steps.step("PostgreSQL : primaire"):
+        if not etcd.initialized(cluster):
+            # The first to come makes the cluster.
+            near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
+            first = max(near, key=cluster.topology.priority)
+            start(cluster, *(near if election.identifiers(cluster) else [first]))
+            readiness.wait_primary(cluster)
+        start(cluster, *cluster.topology.container_names, spare=spare)
+        _reopen_poolers(cluster, ran)
+        readiness.wait_primary(cluster)
+    with steps.step("Comptes et configuration partagée"):
+        settle(cluster)
+        data_volumes.ensure_unarchived(cluster, *cluster.pg)
+    backups.open_repository(cluster, steps)
+    election.release_empty(cluster)
+    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
+        raise CitadelleError("\n".join(f"{line}." for line in held))
+    with steps.step("PostgreSQL : réplicas") as tell:
+        readiness.wait_replicas(cluster, tell)
+        share_configuration(cluster)
+    if ran:
+        reload_files(cluster)
+    with steps.step("Écriture et lecture par chaque entrée"):
+        readiness.wait_entrances(cluster)
+    with steps.step("Santé de tous les conteneurs"):
+        readiness.wait_healthy(cluster)
+    if not spare:  # else the primary may not archive yet
+        backups.ensure_first(cluster, steps)
+        etcd_leader.keep_apart(cluster, steps)
+    # Of an interrupted `rotate`: all know those of .env now.
+    cluster.home.rotation.unlink(missing_ok=True)
+    cluster.home.replacing.unlink(missing_ok=True)
+    disk_moves.tidy(cluster)
+    return steps
+
+
+def _up_without(
+    cluster: Cluster, steps: Steps, absent: Mapping[str, str], spare: Collection[str]
+) -> NoReturn:
+    """Start the nodes that have their disks, then raise CitadelleError for the ``absent`` ones."""
+    # Their networks start: without one, the next `up` would take them for new nodes.
+    left = {name for node in absent for name in cluster.topology.services(node)}
+    left = {*spare, *(left - {*cluster.topology.holders})}
+    after = "Les autres nœuds tournent."
+    try:
+        prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
+        if restore_state.node(cluster) not in absent:
+            restore_state.refuse(cluster)
+        if not etcd.initialized(cluster):
+            # The absent disk may have the only data: another node would make an empty cluster.
+            raise CitadelleError("Aucun PostgreSQL n'est démarré sans ce disque.")
+        with steps.step("PostgreSQL : primaire"):
+            start(cluster, *cluster.topology.container_names, spare=left)
+            readiness.wait_primary(cluster)
+    except CitadelleError as error:
+        after = str(error)
+    raise CitadelleError("\n".join([*absent.values(), after]))
+
+
+def prepare(
+    cluster: Cluster, steps: Steps, spare: Collection[str] = (), down: Sequence[str] = ()
+) -> None:
+    """Bring up everything but PostgreSQL, and deliver its files; etcd may have members ``down``."""
+    preflight.refuse_strays(cluster)
+    preflight.refuse_new_members(cluster)
+    install(cluster, steps, may_stop=True)
+    disk_moves.move_stopped(cluster, steps, {*cluster.pg} - {*spare})
+    with steps.step("etcd, passerelles, HAProxy et PgBouncer"):
+        start(cluster, *_before_patroni(cluster.topology), spare=spare)
+    with steps.step("Quorum d'etcd, authentification"):
+        etcd.wait_quorum(cluster, down)
+        if etcd_users.is_blank(cluster):
+            # A Patroni that still runs refuses an etcd that is younger than the one it knew.
+            stop_postgres(cluster)
+            election.suspend(cluster)
+        etcd_users.ensure_auth(cluster)
+        applied.record(cluster)
+    install_postgres(cluster, steps, whole=not down)
+
+
+def _running(cluster: Cluster) -> set[str]:
+    return {name for name, one in containers.look(cluster)[0].items() if one.running}
+
+
+def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
+    """Restart those whose port a killed command left closed."""
+    topology = cluster.topology
+    if closed := [p for p in cluster.pgbouncer if p in ran and not pgbouncer.listens(topology, p)]:
+        engine.containers.restart(*map(topology.container, closed))
+
+
+def start_primary(cluster: Cluster, node: str) -> None:
+    """Start one PostgreSQL, which the others will copy, and wait until it leads."""
+    if election.suspended(cluster):
+        election.appoint(cluster, dcs.read(cluster), node)
+    start(cluster, node)
+    readiness.wait_primary(cluster)
+    suspend_strict(cluster)
+
+
+def suspend_strict(cluster: Cluster) -> None:
+    """Let a primary that has no replica yet commit, until `share_configuration`."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
+        console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
+
+
+def resume_strict(cluster: Cluster) -> None:
+    """Undo `suspend_strict`, once a replica streams."""
+    if cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
+
+
+def stop_postgres(cluster: Cluster) -> None:
+    """Stop every PostgreSQL, the primary last: nobody takes over from it meanwhile."""
+    leader = Patroni(cluster).leader()
+    for nodes in ([node for node in cluster.pg if node != leader], [leader]):
+        compose.project(cluster).stop(*(cluster.topology.service(node) for node in nodes if node))
+
+
+def reload_files(cluster: Cluster) -> None:
+    """Have what runs take the delivered files that it can take without a restart."""
+    found = planner.make(cluster)
+    if actions := [*diff.reloads(found.desired, found.observed)]:
+        reload.run(cluster, actions)
+        console.print(f"  Rechargés sans redémarrage : {planner.targets(actions)}")
+
+
+def create(cluster: Cluster) -> Steps:
+    """Make everything that `up` then starts, networks included, and start nothing."""
+    dr_state.refuse(cluster.home, "Créer")
+    steps = Steps()
+    install(cluster, steps)
+    delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.readers)
+    with steps.step("Réseaux et conteneurs"):
+        compose.up(cluster, *cluster.topology.container_names, start=False)
+    return steps
+
+
+def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
+    """Bring images and delivered files up to date, but for PostgreSQL's: `install_postgres`.
+
+    What HAProxy refuses is delivered to nobody: a container that restarts by itself would read
+    it. Where the containers are from now on is written down as soon as etcd has been told.
+    """
+    with steps.step("Vérifications"):
+        preflight.check(cluster)
+        applied.refuse_older(cluster)
+    have_images(cluster, steps)
+    dns.check(cluster)
+    if MAJOR not in compose.read_env(cluster.home.compose_env):
+        # Another operator's machine, or an earlier version of this project.
+        data_volumes.refuse_other_major(cluster)
+    if pending := delivery.pending(cluster):
+        with steps.step("Configurations validées par HAProxy"):
+            validate.proxies(cluster, pending)
+    old = external_state.old_etcd(cluster)
+    if old is not None and engine.names(
+        "volume", machines=cluster.topology.machines, cluster=cluster.name
+    ):
+        with steps.step("etcd : nouveau port des membres"):
+            external_state.move_peers(old, cluster)
+    if may_stop:
+        subnets.renumber_networks(cluster, steps)
+    compose.write(cluster)
+    with steps.step("Livraison des fichiers"):
+        others = [c for c in cluster.topology.readers if c.role is not Role.PG]
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
+        # Who joins must be let in before anything else can be seen to work.
+        reload.filters(cluster, _running(cluster) & {*cluster.topology.holders})
+
+
+def have_images(cluster: Cluster, steps: Steps) -> None:
+    """Take, build and send the images that are missing."""
+    image_build.take_running(cluster, steps)
+    image_build.build(cluster, steps)
+    image_build.send(cluster, steps)
+
+
+def install_postgres(cluster: Cluster, steps: Steps, *, whole: bool = True) -> None:
+    """Deliver PostgreSQL's files once Patroni has accepted them; it must find etcd ``whole``."""
+    with steps.step("Configurations validées par Patroni, et livrées"):
+        if whole and (pending := {*delivery.pending(cluster)} & {*cluster.pg}):
+            validate.patroni(cluster, pending)
+        else:
+            validate.settings(cluster)
+        nodes = [c for c in cluster.topology.readers if c.role is Role.PG]
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), nodes)
+
+
+def require_known(topology: Topology, node: str) -> None:
+    """Raise CitadelleError for a node that machines.yml does not have."""
+    if node not in topology.nodes:
+        known = ", ".join(topology.nodes)
+        raise CitadelleError(f"Nœud inconnu : {node} (connus : {known}).")
+
+
+def restart(cluster: Cluster, node: str) -> None:
+    """Restart the containers of one node, its network excepted."""
+    dr_state.refuse(cluster.home, f"Redémarrer {node}")
+    require_known(cluster.topology, node)
+    maintenance_state.refuse(cluster, node)
+    names = [
+        name for name in cluster.topology.services(node) if name not in cluster.topology.holders
+    ]
+    engine.containers.restart(*map(cluster.topology.container, names), grace=STOP_SECONDS)
+    readiness.wait_healthy(cluster)
+
+
+def _before_patroni(topology: Topology) -> tuple[str, ...]:
+    """Everything but Patroni: etcd's authentication must be on before the first one starts."""
+    return tuple(c.name for c in topology.containers if c.role is not Role.PG)
+
+
+def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None:
+    """Start some containers, and what they live in, as .env describes them; not ``spare``."""
+    if spare:
+        start_alone(cluster, [name for name in services if name not in spare])
+    else:
+        compose.up(cluster, *services, orphans=False)
+    cut = containers.disconnected(cluster.topology, containers.look(cluster)[0])
+    if names := [name for name in cut if name in services]:
+        engine.containers.restart(*map(cluster.topology.container, names))
+
+
+def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
+    """Bring containers to their definition, those that are not there yet too, and no others."""
+    if names:
+        compose.up(cluster, *names, alone=True)
+
+
+def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> None:
+    """Stop some containers: the nodes' own, then those beside them, then their networks.
+
+    Each is killed after ``grace`` seconds, by default those of its definition.
+    """
+    topology = cluster.topology
+    first, last = {*names} & {*topology.nodes}, {*names} & {*topology.holders}
+    for group in filter(None, (first, {*names} - first - last, last)):
+        engine.containers.stop(*map(topology.container, group), grace=grace)
+
+
+def settle(cluster: Cluster) -> None:
+    """Bring accounts and the shared configuration to what .env says, through the primary."""
+    accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+    share_configuration(cluster)
+
+
+def share_configuration(cluster: Cluster) -> None:
+    """Bring what all PostgreSQL nodes share, kept in etcd, to what .env says."""
+    wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
+    patroni = Patroni(cluster)
+    if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
+        # Left as it is: turned on now, it would hold every commit until a replica is copied.
+        del wanted["synchronous_mode_strict"]
+    patroni.ensure_configuration(wanted)
+
+
+def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
+    """Show members, roles and addresses, then how long everything took."""
+    console.print(show.cluster(seen or status.observe(cluster)))
+    total = sum(seconds for _, seconds in steps.durations)
+    authority = pki.clients_file(cluster.home).relative_to(cluster.home.path)
+    console.print(f"Prêt en {total:.0f} s. Autorité des clients : {authority}")

@@ -1,0 +1,163 @@
+"""A machine taken out of service, and brought back. Run again, each goes on from what it finds."""
+
+from __future__ import annotations
+
+import getpass
+import socket
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from citadelle.apply import dispatch, readiness, vip
+from citadelle.apply.maintenance import maintenance_plan, node_maintenance
+from citadelle.apply.nodes import etcd_leader
+from citadelle.apply.nodes.node_restart import BACK_SECONDS, Roll
+from citadelle.apply.plan import planner, rollout
+from citadelle.apply.plan.actions import Action
+from citadelle.apply.switchover import switchover
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, ssh
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.machine import Machine
+from citadelle.observe import alerts, status
+from citadelle.observe.operations import dr_state, maintenance_state
+from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.observe.snapshot import NO_STANDBY, Status
+
+
+def machine(cluster: Cluster, name: str) -> Machine:
+    """Return the machine of this name; CitadelleError unless the cluster can do without it."""
+    topology = cluster.topology
+    if not topology.several:
+        raise CitadelleError(
+            "Une seule machine : aucune autre ne servirait. Après « invoke machines.prepare », un "
+            "simple « reboot » arrête puis relance le cluster."
+        )
+    known = {one.name: one for one in topology.machines}
+    if name not in known:
+        raise CitadelleError(f"Machine inconnue : {name} (connues : {', '.join(known)}).")
+    if reasons := " ; ".join(maintenance_plan.refusals(topology, name)):
+        raise CitadelleError(
+            f"{name} : {reasons}. Ajoutez ce nœud sur une autre machine (machines.yml), ou "
+            "redémarrez-la vous-même, avec une coupure. Rien n'a été touché."
+        )
+    return known[name]
+
+
+def begun(name: str) -> Maintenance:
+    """Return the record of a maintenance that begins now."""
+    who = f"{getpass.getuser()}@{socket.gethostname()}"
+    return Maintenance(name, who, datetime.now(UTC).isoformat(timespec="seconds"))
+
+
+def plan(cluster: Cluster, name: str) -> list[Action]:
+    """Return what is left to do; CitadelleError, and nothing touched, when it must not be done."""
+    machine(cluster, name)
+    dr_state.refuse(cluster.home, "Vider une machine")
+    if (state := maintenance_state.read(cluster)) and state.machine != name:
+        raise CitadelleError(f"Une machine à la fois. {state}.")
+    found = planner.make(cluster, health=(seen := status.observe(cluster)))
+    if name in seen.silent:
+        raise CitadelleError(seen.silent[name])
+    actions = [*maintenance_plan.drain(seen, name)]
+    state = state if seen.drained else None
+    # Without a synchronous standby, the plan's first action makes one.
+    problems = [*seen.problems()] if not state else maintenance_plan.problems_elsewhere(seen, name)
+    if problems := [one for one in problems if one != NO_STANDBY]:
+        raise CitadelleError(
+            f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
+        )
+    remote = maintenance_plan.stand_ins(cluster.topology, name)
+    if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):
+        raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
+    return [*planner.with_unlogged(cluster, replace(found, actions=actions)).actions]
+
+
+def drain(roll: Roll, state: Maintenance, hours: int) -> None:
+    """Move the service away from a machine, stop its nodes, and silence them for some hours."""
+    cluster, name = roll.cluster, state.machine
+    actions = plan(cluster, name)
+    planner.show(actions)
+    maintenance_state.write(cluster, replace(state, resuming=False))
+    try:
+        alerts.silence_machine(cluster, name, 60 * hours)
+        for action in actions:
+            dispatch.act(roll, [action])
+        with roll.steps.step(f"Le cluster sert sans {name}"):
+            wait_until(lambda: _undrained(cluster, name), "Maintenance", BACK_SECONDS)
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{error}\nNe redémarrez pas {name} : relancez, ou annulez par "
+            "« invoke machines.resume »."
+        ) from None
+
+
+def _undrained(cluster: Cluster, name: str) -> str | None:
+    seen = status.health(cluster)
+    running = [f"{a.target} tourne" for a in maintenance_plan.drain(seen, name) if a.containers]
+    return "; ".join([*running, *maintenance_plan.problems_elsewhere(seen, name)]) or None
+
+
+def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
+    """Return what is seen, and what starts a machine's nodes; CitadelleError if they must not."""
+    dr_state.refuse(cluster.home, "Relancer une machine")
+    if name in (seen := status.health(cluster)).silent:
+        raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
+    actions = [*maintenance_plan.resume(seen, name)]
+    inspected = (seen.inspected[one] for action in actions for one in action.containers)
+    if any(one.restart_policy == "no" for one in inspected):
+        raise CitadelleError(f"Un PRA interdit de relancer {name} : « invoke dr.failback ».")
+    for one in cluster.topology.machines:
+        # systemctl exits 1 for any state but « running », and a server may have no systemd.
+        if one.name == name and "stopping" in ssh.run(one, "systemctl is-system-running || true"):
+            raise CitadelleError(f"{name} est en train de s'arrêter : relancez à son retour.")
+    return seen, actions
+
+
+def recorded(cluster: Cluster, name: str) -> Maintenance | None:
+    """Return the record. If etcd has lost its quorum, start the machine at once, then raise."""
+    try:
+        return maintenance_state.read(cluster)
+    except CitadelleError as error:
+        if not name:
+            raise CitadelleError(
+                f"{error}\nNommez la machine : « invoke machines.resume NOM »."
+            ) from None
+    raise _start_at_once(cluster, _starts(cluster, machine(cluster, name).name)[1], name)
+
+
+def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
+    """Wait for no node, which may need what has failed elsewhere; return what to say."""
+    if names := [one for action in actions for one in action.containers]:
+        engine.containers.start(*map(cluster.topology.container, names))
+    return CitadelleError(
+        f"Les nœuds de {name} sont démarrés, mais le cluster a une autre panne : voir « invoke "
+        "status », puis relancez cette commande."
+    )
+
+
+def resume(roll: Roll, state: Maintenance) -> None:
+    """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
+    cluster, topology, name = roll.cluster, roll.cluster.topology, state.machine
+    seen, actions = _starts(cluster, name)
+    maintenance_state.write(cluster, replace(state, resuming=True))
+    if "absent" in (seen.containers[node] for node in maintenance_state.nodes_of(topology, name)):
+        raise CitadelleError(f"{name} a perdu ses conteneurs : « invoke up », puis relancez.")
+    if not seen.leader:
+        raise _start_at_once(cluster, actions, name)
+    for action in actions:
+        dispatch.act(roll, [action])
+    with roll.steps.step("Réplication synchrone habituelle"):
+        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
+        for node in cluster.pg:
+            if not topology.sync_priority(node):
+                node_maintenance.allow_synchronous(cluster, node, allowed=False)
+    with roll.steps.step(f"{name} de retour, cluster sain"):
+        readiness.wait_healthy(cluster, BACK_SECONDS)
+    if topology.is_remote(leader := Patroni(cluster).require_leader()):
+        roll.notes.append(f"Le primaire, {leader}, est distant : « invoke switchover » le ramène.")
+    etcd_leader.keep_apart(cluster, roll.steps)
+    vip.wait(cluster, roll.steps)
+    # Prometheus has yet to see that the alerts are over.
+    alerts.silence_machine(cluster, name, 1)

@@ -1,0 +1,105 @@
+"""The actions that take a machine out of service, and those that bring it back. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
+from citadelle.model.network import vip
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
+from citadelle.observe.operations.maintenance_state import nodes_of
+from citadelle.observe.snapshot import NO_STANDBY, Status
+
+STOPPING = ("watch", "pg", "vip", "pgbouncer", "haproxy", "backup", "etcd")
+STARTING = ("etcd", "backup", "pg", "haproxy", "pgbouncer", "vip", "watch")
+STOPPED = ("created", "exited")
+AWAY = EFFECTS | {
+    "vip": VIP_MOVES,
+    "haproxy": "ses sessions directes sont coupées",
+    "backup": "rien ; ni sauvegarde ni archivage : le WAL attend sur les nœuds",
+    "watch": "rien ; plus aucune alerte, pour tout le cluster",
+}
+REMOTE_WAIT = "chaque commit attend le site distant, jusqu'à la fin de la maintenance"
+
+
+def without(topology: Topology, nodes: list[str]) -> Topology:
+    """Return what is left to talk to; never to render files from."""
+    left = tuple(node for node in topology.places.nodes if node.name not in nodes)
+    return replace(topology, places=replace(topology.places, nodes=left))
+
+
+def refusals(topology: Topology, machine: str) -> Iterator[str]:
+    """Yield, in French, why the cluster cannot serve without this machine."""
+    left = without(topology, nodes_of(topology, machine))
+    if 2 * len(left.etcd) <= len(topology.etcd):
+        yield "etcd perdrait son quorum"
+    if not any(map(left.priority, left.pg)):
+        yield "elle porte le dernier PostgreSQL qui peut être primaire"
+    elif len(left.pg) == 1 and topology.settings.synchronous_strict == "oui":
+        yield "sans réplica, SYNCHRONOUS_STRICT bloquerait les commits"
+    entrances = {"le seul HAProxy": left.haproxy, "le seul PgBouncer": left.pgbouncer}
+    yield from (f"elle porte {what}" for what, others in entrances.items() if not others)
+    if topology.vip and not left.vip_nodes:
+        yield "aucune autre machine ne peut porter l'adresse virtuelle"
+
+
+def problems_elsewhere(seen: Status, machine: str) -> list[str]:
+    """Return the cluster's problems, but those of this machine's absence."""
+    nodes = nodes_of(seen.topology, machine)
+    alone = [NO_STANDBY] if len({*seen.topology.pg} - {*nodes}) == 1 else []
+    return [one for one in seen.problems() if not one.startswith((f"{machine} :", *nodes, *alone))]
+
+
+def stand_ins(topology: Topology, machine: str) -> list[str]:
+    """Return the remote standbys that must accept to be synchronous while this machine is away."""
+    left = without(topology, nodes_of(topology, machine)).pg
+    remote = [node for node in left if not topology.sync_priority(node)]
+    return remote if len(left) - len(remote) <= 1 else []
+
+
+def drain(seen: Status, machine: str) -> Iterator[Action]:
+    """Yield what is left to do before nothing runs there."""
+    topology, reason = seen.topology, f"maintenance de {machine}"
+    synchronous = {member.name for member in seen.members if member.role == "sync_standby"}
+    if not synchronous & {*(remote := stand_ins(topology, machine))}:
+        yield from (Action(Kind.SYNCHRONOUS, node, reason, REMOTE_WAIT) for node in remote)
+    if seen.leader and seen.leader in nodes_of(topology, machine):
+        yield Action(Kind.SWITCHOVER, seen.leader, reason, WRITERS_CUT)
+    for kind, target, names in _parts(topology, machine, STOPPING):
+        if left := tuple(n for n in names if seen.containers[n] not in (*STOPPED, "absent")):
+            effect = AWAY[kind]
+            if kind == "pg" and len(topology.pg[1:]) == 1:
+                effect += " ; le primaire reste sans réplica"
+            yield Action(Kind.STOP, target, reason, effect, containers=left)
+
+
+def resume(seen: Status, machine: str) -> Iterator[Action]:
+    """Yield the starts of what is stopped there, as it was."""
+    for _, target, names in _parts(seen.topology, machine, STARTING):
+        if left := tuple(name for name in names if seen.containers[name] in STOPPED):
+            yield Action(Kind.RESUME, target, f"arrêté sur {machine}", containers=left)
+
+
+def meanwhile(seen: Status) -> Iterator[Action]:
+    """Yield what mends the other machines during a maintenance; any change waits for its end."""
+    drained = seen.topology.machine(seen.drained[0])
+    for machine in seen.topology.machines:
+        yield from resume(seen, machine.name) if machine != drained else ()
+    if NO_STANDBY in seen.problems():
+        yield from (one for one in drain(seen, drained.name) if one.kind is Kind.SYNCHRONOUS)
+
+
+def _parts(
+    topology: Topology, machine: str, order: tuple[str, ...]
+) -> list[tuple[str, str, list[str]]]:
+    """Return each node of a machine with its kind and containers; keepalived counts as one."""
+    found = []
+    for node in nodes_of(topology, machine):
+        own = vip.container(node)
+        found.append((kind_of(node), node, [n for n in topology.services(node) if n != own]))
+        if node in topology.vip_nodes:
+            found.append(("vip", own, [own]))
+    return sorted(found, key=lambda part: order.index(part[0]))

@@ -1,0 +1,133 @@
+"""How one node stops for its machine's maintenance and starts again, while the others serve."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from citadelle.apply import bootstrap, vip
+from citadelle.apply.maintenance import maintenance_plan
+from citadelle.apply.nodes import etcd_leader, node_restart
+from citadelle.apply.nodes.node_restart import BACK_SECONDS, Roll
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.switchover import pause
+from citadelle.apply.switchover.drain import Wait
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, haproxy, pgbouncer
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
+from citadelle.model.cluster import Cluster
+from citadelle.observe import copying
+from citadelle.observe.operations.maintenance_state import nodes_of
+
+KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
+# docker/overrides/promotion.py
+SYNC = "/run/patroni/sync"
+# A disk that waits for the network, or for its key.
+DISK_SECONDS = 600
+ADVICE = "Voir « invoke status »."
+
+
+def act(roll: Roll, action: Action) -> None:
+    """Carry out an action of one of `KINDS`."""
+    if action.kind is Kind.STOP:
+        _stop(roll, action)
+    elif action.kind is Kind.RESUME:
+        with roll.steps.step(f"{action.target} : démarrage"):
+            _start(roll.cluster, action)
+    else:
+        with roll.steps.step(f"{action.target} peut devenir synchrone"):
+            allow_synchronous(roll.cluster, action.target, allowed=True)
+
+
+def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
+    """Let a remote standby be synchronous, or no longer; wait until its Patroni says so."""
+    engine.execute(
+        cluster.topology.container(node), *(["touch"] if allowed else ["rm", "-f"]), SYNC
+    )
+    patroni = Patroni(cluster)
+
+    def missing() -> str | None:
+        rows = {row["name"]: row for row in patroni.state(node, "/cluster").get("members", ())}
+        if node not in rows:
+            return "pas de réponse"
+        rank, role = rows[node].get("tags", {}).get("sync_priority"), rows[node]["role"]
+        if allowed:  # the primary hands over to a synchronous standby only
+            ready = rank and any(row["role"] == "sync_standby" for row in rows.values())
+            return None if ready else "pas encore candidat"
+        return "encore candidat" if rank or role == "sync_standby" else None
+
+    wait_until(missing, f"{node}, réplica synchrone", BACK_SECONDS, ADVICE)
+
+
+def _stop(roll: Roll, action: Action) -> None:
+    cluster, node = roll.cluster, action.target
+    if node in action.containers:
+        if node in cluster.pg:
+            node_restart.retire_replica(roll, node)
+        elif node in cluster.pgbouncer and pgbouncer.listens(cluster.topology, node):
+            node_restart.restart(roll, action)
+        elif node in cluster.haproxy:
+            _stop_balancer(roll, node)
+        elif node in cluster.etcd and Etcd(cluster).member(node).leader:
+            etcd_leader.lead(cluster, min({*cluster.etcd} - {node}, key=cluster.topology.is_remote))
+    with roll.steps.step(f"{node} : arrêt"):
+        bootstrap.stop_in_order(cluster, action.containers)
+    if node.endswith("-vip"):
+        vip.wait(cluster, roll.steps)
+
+
+def _stop_balancer(roll: Roll, node: str) -> None:
+    """Stop it under a pause, if a pooler of another machine goes through it."""
+    topology = roll.cluster.topology
+    left = maintenance_plan.without(topology, nodes_of(topology, topology.machine(node).name))
+
+    def uses(pooler: str) -> bool:
+        near = [
+            n for n in topology.haproxy if topology.datacenter(n) == topology.datacenter(pooler)
+        ]
+        return len(near) != 1 or node in near
+
+    if any(map(uses, left.pgbouncer)):
+        wait = Wait(roll.patience, sessions=True)
+        with pause.paused(replace(roll.cluster, topology=left), roll.steps, wait=wait) as held:
+            bootstrap.stop_in_order(roll.cluster, [node])
+        roll.note(held)
+
+
+def _start(cluster: Cluster, action: Action) -> None:
+    """Start its containers, the network first, and wait until it serves."""
+    topology, node, patroni = cluster.topology, action.target, Patroni(cluster)
+    wait_until(lambda: _diskless(cluster, action.containers), node, DISK_SECONDS, poll=3)
+    if node in cluster.pg:
+
+        def missing() -> str | None:
+            own = [m for m in patroni.members() if m.name == node]
+            ready = any(m.state == "streaming" or m.role == "leader" for m in own)
+            return None if ready else "ne réplique pas"
+
+        copying.wait(cluster, missing, node, BACK_SECONDS, ADVICE)
+    wait_until(lambda: _unhealthy(cluster, action.containers), node, BACK_SECONDS, ADVICE)
+    if node in cluster.haproxy:
+        alone = maintenance_plan.without(topology, [n for n in cluster.haproxy if n != node])
+        routing = haproxy.Routing(replace(cluster, topology=alone))
+        wait_until(
+            lambda: haproxy.unsettled(routing.routes(), patroni.leader() or ""), node, BACK_SECONDS
+        )
+
+
+def _diskless(cluster: Cluster, names: Iterable[str]) -> str | None:
+    try:
+        engine.containers.start(*map(cluster.topology.container, names))
+    except CitadelleError as error:
+        if engine.NO_DISK not in str(error):
+            raise
+        return str(error)
+    return None
+
+
+def _unhealthy(cluster: Cluster, names: Iterable[str]) -> str | None:
+    seen = containers.health(cluster)
+    return ", ".join(name for name in names if seen[name] != "healthy") or None

@@ -1,0 +1,251 @@
+"""Moves the volumes of a stopped node to the disks that machines.yml describes.
+
+The files are copied to a second volume and read back; until then the node can start again as it
+was. Its containers are then removed and a record is made, an empty volume on the same engine: from
+there on, whoever comes next finishes. The former files are renamed, so that no volume of a node
+ever leads to them again, and kept until `invoke disks.forget`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import disk_volumes, engine, keeper
+from citadelle.clients.confined import labels, owned
+from citadelle.clients.disk_volumes import COPY, ENGINE, FORMER, RENAME, RETIRE, SWITCH, Store
+from citadelle.deploy import delivery, disk_checks
+from citadelle.deploy.disk_checks import Move
+from citadelle.machines.data_volumes import DATA
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, paths
+from citadelle.observe.operations import restore_state
+
+Tell = Callable[[str], None]
+# What docker/postgres/disks.py leaves of the WAL that it has copied to its disk.
+FORMER_WAL = "/pgdata/pg_wal.ancien"
+
+
+def resume(cluster: Cluster, steps: Steps) -> bool:
+    """Finish the moves that were cut short after their copy was verified; tell if any was."""
+    done = len(steps.durations)
+    for machine in cluster.topology.machines:
+        store = disk_volumes.store(cluster, machine)
+        for volume in [v.removeprefix(SWITCH) for v in store.places() if v.startswith(SWITCH)]:
+            with steps.step(f"{volume} : fin de son déplacement"):
+                _finish(cluster, store, volume)
+    return len(steps.durations) > done
+
+
+def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ()) -> None:
+    """Make the missing volumes, and move those of the nodes that do not run.
+
+    Of the containers about to be ``replaced``, also those that could not start otherwise.
+    """
+    delivery.create_volumes(cluster)
+    moves = disk_checks.pending(cluster)
+    urgent = {m.node for m in moves if disk_checks.leaves_wal(m) and m.node in replaced}
+    for node in dict.fromkeys(one.node for one in moves):
+        # What restores it knows the volumes as they were when it began.
+        if node == restore_state.node(cluster) and restore_state.read(cluster).stage:
+            continue
+        if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
+            with steps.step(f"{node} : changement de disque") as tell:
+                move(cluster, node, tell)
+
+
+def move(cluster: Cluster, node: str, tell: Tell) -> None:
+    """Stop a node and move what must; it is left without the containers that used those volumes.
+
+    Raises:
+        CitadelleError: with the node started again where it was, when a copy fails.
+    """
+    store = disk_volumes.store(cluster, cluster.topology.machine(node))
+    moves = [m for m in disk_checks.moves(cluster, store.machine, store.places()) if m.node == node]
+    if not moves:
+        return
+    disk_checks.require(cluster, store, [], moves)
+    present = _containers(cluster, node)
+    running = _running(cluster, node)
+    engine.containers.stop(*present)  # between two restarts, Podman shows one as stopped
+    started = _started(present)
+    try:
+        _copy(cluster, store, moves, tell)
+        if _started(present) != started:
+            raise CitadelleError(
+                f"{node} a été relancé pendant la copie : « invoke up » la refait."
+            )
+    except BaseException:
+        # The gateway too, which was stopped before; never a server that was down to begin with.
+        with suppress(CitadelleError):
+            served = cluster.topology.container(node) in running
+            engine.containers.start(*(present if served else running))
+        raise
+    keeper.hold(cluster, store.machine, stopping=True)
+    engine.containers.remove(*present)
+    for one in moves:
+        _begin(cluster, store, one)
+        _finish(cluster, store, one.volume)
+    if any(is_wal(one.volume) and one.target and not one.source for one in moves):
+        _link_wal(cluster, store, node, tell)
+
+
+def _containers(cluster: Cluster, node: str) -> list[str]:
+    """Return those of a node that exist, but for its network."""
+    topology = cluster.topology
+    present = owned(cluster, "container", [topology.machine(node)])
+    names = (n for n in topology.services(node) if n not in (f"{node}-net", f"{node}-import"))
+    return [name for name in map(topology.container, names) if name in present]
+
+
+def _running(cluster: Cluster, node: str) -> list[str]:
+    return [one.name for one in engine.containers.find(*_containers(cluster, node)) if one.running]
+
+
+def _started(containers: Sequence[str]) -> list[datetime]:
+    return [one.started for one in engine.containers.find(*containers)]
+
+
+def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> None:
+    """Have a verified copy of each volume at its next place."""
+    node = moves[0].node
+    engine.containers.remove(store.worker(node))
+    ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
+    touched = [one.volume for one in moves]
+    # A WAL that moves is linked from the data.
+    for volume in (*touched, *([f"data-{node}"] if any(map(is_wal, touched)) else ())):
+        if others := sorted({*store.users(volume)} - ours):
+            raise CitadelleError(
+                f"{store.name(volume)} sert à {', '.join(others)} : supprimez ce conteneur "
+                "(une copie restaurée : « invoke restore.drop »), puis « invoke up »."
+            )
+    # First: the data's own copy must have it.
+    if any(map(disk_checks.leaves_wal, moves)):
+        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, tell)
+    for one in (one for one in moves if one.target or not is_wal(one.volume)):
+        copy = COPY + one.volume
+        if store.places().get(copy, one.target) != one.target:
+            disk_volumes.delete(cluster, store.machine, [copy])  # for a place that was given up
+        disk_volumes.add(cluster, store.machine, copy, one.target)
+        keeper.hold(cluster, store.machine, stopping=True)
+        if one.source or not is_wal(one.volume):
+            volumes = {one.volume: "/source", copy: "/copie"}
+            store.work("copy", volumes, lambda text, v=one.volume: tell(f"{v}, {text}"))  # type: ignore[misc]  # bound now
+
+
+def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
+    """Make the volume that will have the former files of another, and return its name."""
+    name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
+    # The volume first: it is how its folder is found again.
+    store.create(name, place, labels(cluster))
+    store.make(name, place)
+    keeper.hold(cluster, store.machine, stopping=True)
+    return name
+
+
+def _begin(cluster: Cluster, store: Store, one: Move) -> None:
+    """Record that the copy is the volume from now on."""
+    wal = is_wal(one.volume)
+    former = "" if wal and not one.source else _former(cluster, store, one.volume, one.source)
+    marks = {"former": former, "move": datetime.now(UTC).isoformat()}
+    marks |= {} if wal and not one.target else {"target": one.target}
+    store.create(SWITCH + one.volume, ENGINE, labels(cluster, **marks))
+
+
+def _finish(cluster: Cluster, store: Store, volume: str) -> None:
+    """Do what the record says; each step may have been done already."""
+    record, places, copy = store.marks(SWITCH + volume), store.places(), COPY + volume
+    if (target := record.get("target")) and not store.survey(target).mounted:
+        raise CitadelleError(f"{volume} va sur {target}, qui n'est plus monté : montez-le.")
+    if volume not in places or store.marks(volume).get("move") != record["move"]:
+        former = record["former"]
+        # A disk that died since keeps nobody from using the copy.
+        if former and (not places[former] or store.survey(places[former]).mounted):
+            store.rename(places[former], volume, former, RETIRE)
+        keeper.hold(cluster, store.machine, stopping=True, but=[store.name(volume)])
+        engine.volumes.remove(store.name(volume))
+        if "target" in record:
+            store.create(volume, record["target"], labels(cluster, move=record["move"]))
+    if "target" in record:
+        keeper.hold(cluster, store.machine, stopping=True)
+        store.rename(record["target"], copy, volume, RENAME)
+    # The record last: nothing starts while it is there.
+    spent = [store.name(copy)] if "target" in record else []
+    spent.append(store.name(SWITCH + volume))
+    keeper.hold(cluster, store.machine, stopping=True, but=spent)
+    for name in spent:
+        engine.volumes.remove(name)
+
+
+def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
+    """Put the WAL on its new disk; cut short, PostgreSQL's next start does it."""
+    data, wal = f"data-{node}", f"wal-{node}"
+    store.work("link", {data: DATA, wal: WAL}, lambda text: tell(f"{wal}, {text}"))
+    place = store.places()[data]
+    store.rename(place, data, _former(cluster, store, wal, place), RENAME, FORMER_WAL)
+
+
+def tidy(cluster: Cluster) -> None:
+    """Once all runs: keep only what no service has, and drop the gauges of former disks."""
+    keeper.hold_everywhere(cluster)
+    wanted = devices(cluster.topology)
+    for machine in cluster.topology.machines:
+        store = disk_volumes.store(cluster, machine)
+        for volume in store.places():
+            if volume.startswith("gauge") and volume not in wanted and not store.users(volume):
+                engine.volumes.remove(store.name(volume))
+
+
+def formers(store: Store) -> dict[str, str]:
+    """Return the place of what moves have left: former files, and copies that were given up."""
+    return {v: place for v, place in store.places().items() if v.startswith((FORMER, COPY))}
+
+
+def forget(cluster: Cluster) -> None:
+    """Delete them all; CitadelleError while a node may need them."""
+    disk_checks.refuse_unfinished(cluster, cluster.topology.nodes)
+    for problem in disk_checks.absent(cluster).values():
+        raise CitadelleError(f"{problem} Rien n'a été supprimé.")
+    for machine in cluster.topology.machines:
+        store = disk_volumes.store(cluster, machine)
+        found = formers(store)
+        for node in {*map(node_of, found)}:
+            engine.containers.remove(store.worker(node))
+        disk_volumes.delete(cluster, machine, found)
+
+
+def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) -> None:
+    """Take a node's disks as they are, where its volumes are lost; no file is deleted.
+
+    ``confirmed`` is told, in French, what each volume will have.
+    """
+    store = disk_volumes.store(cluster, cluster.topology.machine(node))
+    disk_checks.refuse_unfinished(cluster, [node], wal=False)
+    wanted = paths(cluster.topology)
+    lost = {*disk_checks.missing(cluster, store), *(wanted.keys() - store.places())}
+    if not (own := {v: wanted.get(v, ENGINE) for v in sorted(lost) if node_of(v) == node}):
+        raise CitadelleError(f"{node} a tous ses volumes : rien à accepter.")
+    if cluster.topology.container(node) in _running(cluster, node):
+        raise CitadelleError(f"{node} est en marche : rien à accepter.")
+    confirmed([_accepted(cluster, store, volume, place) for volume, place in own.items()])
+    keeper.hold(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
+    engine.containers.remove(*_containers(cluster, node))
+    for volume, place in own.items():
+        if volume in store.places():
+            engine.volumes.remove(store.name(volume))
+        if place or not is_wal(volume):
+            disk_volumes.add(cluster, store.machine, volume, place)
+    keeper.hold(cluster, store.machine)
+
+
+def _accepted(cluster: Cluster, store: Store, volume: str, place: str) -> str:
+    if place:
+        seen = store.survey(place)
+        if problem := disk_checks.unfit(cluster, volume, place, seen, own=True):
+            raise CitadelleError(problem)
+        if seen.folders.get(volume):
+            return f"{volume} reprend ce que {place} contient."
+    return f"{volume} repart VIDE ({place or 'stockage de Docker'})."

@@ -1,0 +1,143 @@
+"""Promoting the most advanced node when Patroni cannot choose: etcd's data or a primary lost."""
+
+from __future__ import annotations
+
+import json
+import statistics
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+import yaml
+
+from citadelle.backup import timelines
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import wait_advancing
+from citadelle.clients import dcs, etcd, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import render
+from citadelle.machines import data_volumes, preflight
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
+from citadelle.observe.diagnosis import NOBODY
+
+STALLED_SECONDS, ANSWER_SECONDS = 180, 10
+# Without a primary, replay ends by waiting for more WAL.
+REPLAY = """
+SELECT pg_last_wal_replay_lsn() - '0/0', wait_event = 'RecoveryRetrieveRetryInterval'
+FROM pg_stat_activity WHERE backend_type = 'startup'"""
+IDENTIFIER = f"""
+if [ -e {data_volumes.PGDATA}/global/pg_control ]; then
+  od -An -N8 -tu8 {data_volumes.PGDATA}/global/pg_control
+fi"""
+
+
+@dataclass(frozen=True, order=True)
+class Position:
+    """How far a node has replayed; a later timeline has all that the earlier acknowledged."""
+
+    timeline: int
+    lsn: int
+
+    def __str__(self) -> str:
+        return f"timeline {self.timeline}, {self.lsn >> 32:X}/{self.lsn & 0xFFFFFFFF:X}"
+
+
+def identifiers(cluster: Cluster) -> dict[str, str]:
+    """Return the system identifier of each node that has data."""
+    nodes = sorted(preflight.with_data(cluster) & {*cluster.pg})
+    said = {node: data_volumes.within(cluster, node, IDENTIFIER).strip() for node in nodes}
+    return {node: identifier for node, identifier in said.items() if identifier}
+
+
+def suspend(cluster: Cluster) -> None:
+    """If there are data, have a blank etcd promote nobody; before Patroni can log in to it."""
+    client = etcd.Etcd(cluster)
+    done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
+    if not done and (found := identifiers(cluster)):
+        shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
+        values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
+        dcs.write(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
+
+
+def suspended(cluster: Cluster) -> bool:
+    """Tell whether no primary has been chosen since."""
+    return dcs.read(cluster).complete == [NOBODY]
+
+
+def hold(cluster: Cluster) -> None:
+    """Appoint the most advanced of all nodes; CitadelleError if one cannot say how far it was."""
+    advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
+    if empty := sorted({*cluster.pg} - {*identifiers(cluster)}):
+        raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
+    found = positions(cluster, cluster.pg, f"« invoke up » attend encore ce nœud ; {advice}")
+    found = on_branch(cluster, found)
+    node = most_advanced(cluster.topology, found)
+    if found[node] < max(found.values()):
+        raise CitadelleError(f"Le nœud le plus avancé a priority: 0 (machines.yml). {advice}")
+    appoint(cluster, dcs.read(cluster), node)
+
+
+def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
+    """Return where each node ends, once it has replayed all that it has."""
+    patroni, found = Patroni(cluster), dict[str, Position]()
+
+    def replaying(node: str) -> str:
+        try:
+            said = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
+        except CitadelleError:
+            return f"{node} démarre"
+        if not said.strip() and (own := patroni.state(node)).get("role") == "primary":
+            # Patroni promotes a synchronous standby by itself.
+            found[node] = Position(int(own.get("timeline") or 0), 0)
+            return ""
+        lsn, _, ended = said.strip().partition("|")
+        if ended != "t" or not (timeline := patroni.state(node).get("timeline")):
+            return f"{node} rejoue son WAL ({lsn})"
+        found[node] = Position(int(timeline), int(lsn))
+        return ""
+
+    def missing() -> str | None:
+        return ", ".join(filter(None, (replaying(n) for n in nodes if n not in found))) or None
+
+    wait_advancing(missing, "Rejeu du WAL", STALLED_SECONDS, advice)
+    return found
+
+
+def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:
+    """Leave out the nodes that were promoted without the lock, unless there are no others."""
+    known = timelines.observe(cluster.topology)
+    strays = known.strays if known else {}
+    return {node: end for node, end in found.items() if end.timeline not in strays} or found
+
+
+def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
+    """Record the number above which the next promotion goes (docker/overrides/promotion.py)."""
+    keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
+    name = f"timelines/{keys.texts.get('initialize')}"
+    taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
+    dcs.put(cluster, name, json.dumps({"timeline": taken + margin}))
+
+
+def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
+    """Return who may be promoted and loses least; among equals, whom machines.yml prefers."""
+    if not (allowed := sorted(filter(topology.priority, found))):
+        raise CitadelleError(
+            "Aucun nœud promouvable ne répond : « invoke up », ou « invoke restore »."
+        )
+    return max(allowed, key=lambda name: (found[name], topology.priority(name)))
+
+
+def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str] = ()) -> None:
+    """Have Patroni promote this node and no other; those ``left_out`` keep their data, stopped."""
+    skip_timelines(cluster)
+    values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
+    dcs.write(
+        etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
+    )
+
+
+def release_empty(cluster: Cluster) -> None:
+    """End the quarantine of nodes that have no data to keep: their machine was replaced."""
+    if held := {*dcs.read(cluster).below(dcs.QUARANTINE)}:
+        empty = (held & {*cluster.pg}) - {*identifiers(cluster)}
+        dcs.delete(cluster, *(dcs.QUARANTINE + node for node in empty))

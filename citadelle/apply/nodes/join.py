@@ -1,0 +1,138 @@
+"""Nodes that join a cluster that serves: the others go on.
+
+What a new node changes for the older ones is the next plan's: pg_hba.conf and the pods' packet
+filters are reloaded, the load balancers replaced one after another.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from contextlib import suppress
+
+from citadelle.apply import applied, bootstrap, readiness
+from citadelle.apply.nodes import election, etcd_member
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.clients import engine
+from citadelle.deploy import compose, containers
+from citadelle.machines import preflight
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.inventory import KINDS, Node, kind_of
+from citadelle.model.topology.roles import Role
+from citadelle.observe import status
+from citadelle.observe.operations import dr_state
+from citadelle.observe.snapshot import NO_STANDBY
+
+
+def joining(cluster: Cluster) -> tuple[str, ...]:
+    """Return the nodes without a container, when the others need not stop for them.
+
+    Else the ordinary start does it all.
+    """
+    topology, words = cluster.topology, containers.health(cluster)
+    new = tuple(node for node in topology.nodes if words[topology.services(node)[0]] == "absent")
+    # With a first backup1 or watch1, the nodes that stay get agents, or who measures them.
+    beside = any(
+        words[c.name] == "absent" and c.node not in new
+        for c in topology.containers
+        if c.role in (Role.AGENT, Role.METRICS)
+    )
+    if not new or len(new) == len(topology.nodes) or beside:
+        return ()
+    # A machine that died may have taken the only synchronous replica with it.
+    cured = [NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
+    try:
+        seen = status.health(without(cluster, new)).require(cured, complete=False)
+        if seen.leader in new:
+            # Its lease outlives it: for a few seconds all seems well.
+            raise CitadelleError(f"{seen.leader}, le primaire, vient de disparaître.")
+    except CitadelleError as error:
+        preflight.refuse_new_members(cluster, f"\n{error}")
+        return ()
+    return new
+
+
+def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
+    """Bring up what is new; pooled clients see no error.
+
+    Raises:
+        CitadelleError: naming what did not come; what has been brought up stays.
+    """
+    if replaced := _replaces_lost(cluster, new):
+        console.print(f"{replaced} renaît sur d'autres machines ; ensuite : « invoke switchover ».")
+        # At once: interrupted, this is taken up again as any other start.
+        dr_state.forget(cluster.home)
+    else:
+        dr_state.refuse(cluster.home, "Ajouter un nœud")
+    preflight.refuse_strays(cluster)
+    before = without(cluster, new)
+    bootstrap.install(cluster, steps)
+    applied.record(cluster)
+    if missing := status.health(before).new_containers:
+        bootstrap.start_alone(cluster, missing)
+    by_kind = {kind: [node for node in new if kind_of(node) == kind] for kind in KINDS}
+    for node in by_kind["etcd"]:
+        with steps.step(f"{node} : entrée dans le quorum"):
+            own = cluster.topology.services(node)
+            compose.up(cluster, *own, alone=True, start=False)
+            try:
+                etcd_member.replace(cluster, node, etcd_member.root(cluster, before.etcd))
+            except BaseException:
+                # With a container it would no longer count as joining: the next `up` begins anew.
+                with suppress(CitadelleError):
+                    etcd_member.leave(before, node)
+                with suppress(CitadelleError):
+                    engine.containers.remove(*map(cluster.topology.container, own))
+                raise
+    _start_copies(cluster, steps, by_kind["pg"])
+    for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
+        with steps.step(f"{node} : démarrage"):
+            bootstrap.start_alone(cluster, cluster.topology.services(node))
+    backups.open_repository(cluster, steps)
+    if by_kind["pg"]:
+        # Last: it may take hours, and goes on without this command.
+        with steps.step(f"{', '.join(by_kind['pg'])} : copie des données") as tell:
+            readiness.wait_replicas(cluster, tell)
+    with steps.step("Santé de tous les conteneurs"):
+        readiness.wait_healthy(cluster)
+
+
+def _replaces_lost(cluster: Cluster, new: Sequence[str]) -> str | None:
+    """Return the datacentre whose takeover is over, when all that was lost with it is new."""
+    known = dr_state.load(cluster.home)
+    if known is None or not known.finished:
+        return None
+    topology = cluster.topology
+    lost = {node for node in topology.nodes if topology.datacenter(node) == known.lost}
+    return known.lost if lost <= {*new} else None
+
+
+def _start_copies(cluster: Cluster, steps: Steps, new: Sequence[str]) -> None:
+    """Deliver PostgreSQL's files, and start the new replicas once the others know them."""
+    # Patroni's files are validated inside the pod.
+    around = [n for node in new for n in cluster.topology.services(node) if n != node]
+    if around:
+        with steps.step(f"{', '.join(new)} : réseau, passerelle"):
+            bootstrap.start_alone(cluster, around)
+    bootstrap.install_postgres(cluster, steps)
+    bootstrap.reload_files(cluster)
+    if new:
+        with steps.step(f"{', '.join(new)} : démarrage"):
+            election.release_empty(cluster)
+            bootstrap.start_alone(cluster, new)
+
+
+def without(cluster: Cluster, names: Sequence[str]) -> Cluster:
+    """Return the cluster as if these nodes were not described."""
+    nodes = tuple(n for n in cluster.topology.places.nodes if n.name not in names)
+    return having(cluster, nodes)
+
+
+def having(cluster: Cluster, nodes: tuple[Node, ...]) -> Cluster:
+    """Return the cluster as if these nodes were described, and no others."""
+    places = dataclasses.replace(cluster.topology.places, nodes=nodes)
+    return dataclasses.replace(
+        cluster, topology=dataclasses.replace(cluster.topology, places=places)
+    )

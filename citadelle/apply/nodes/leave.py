@@ -1,0 +1,144 @@
+"""A node that leaves a cluster that serves, with its data: the others go on."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from citadelle.apply import bootstrap, executor
+from citadelle.apply.nodes import etcd_member
+from citadelle.apply.nodes.join import having, without
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan.rollout import Scope
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import disk_volumes, engine, postgres
+from citadelle.clients.confined import owned
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers, delivery
+from citadelle.machines import preflight
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.inventory import NODE, Node, kind_of
+from citadelle.model.topology.machine import Machine
+from citadelle.observe.operations import dr_state, upgrade_state
+
+# Patroni forgets a member that is gone with its lease.
+FORGOTTEN_SECONDS = 60
+# Who is copied from a node, or reads its changes.
+FOLLOWERS = """
+SELECT application_name FROM pg_stat_replication
+UNION ALL SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical';
+"""
+
+
+def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
+    """Take a node out that machines.yml no longer has, once nothing leans on it.
+
+    Raises:
+        CitadelleError: before anything is touched, with each reason to keep it.
+    """
+    dr_state.refuse(cluster.home, f"Retirer {node}")
+    steps, whole = Steps(), _with(cluster, node)
+    if kind_of(node) == "etcd":
+        etcd_member.lead_within(cluster)
+    with steps.step(f"Rien ne dépend de {node}"):
+        executor.rolling_only(executor.prepare(cluster, strays=True))
+        if reasons := list(_reasons(whole, node)):
+            raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
+    confirm()
+    tell = partial(executor.run, Roll(cluster, steps), Scope(balancers_first=True), strays=True)
+    if kind_of(node) == "etcd":
+        # First: a member that is restarted could leave the leadership to this one.
+        with steps.step(f"{node} : sortie du quorum"):
+            etcd_member.leave(cluster, node)
+    else:
+        tell()
+    with steps.step(f"{node} : arrêt, conteneurs et données supprimés"):
+        _delete(whole, node)
+    if kind_of(node) == "pg":
+        with steps.step(f"{node} oublié de Patroni"):
+            wait_until(lambda: _listed(cluster, node), f"{node} oublié", FORGOTTEN_SECONDS)
+    # Two members of etcd leave one after the other: the others are told once.
+    if kind_of(node) == "etcd" and not preflight.strays(cluster):
+        tell()
+    return steps
+
+
+def _reasons(whole: Cluster, node: str) -> Iterator[str]:
+    """Yield, in French, what leans on a node."""
+    names = whole.topology.services(node)
+    there = containers.inspected(whole).keys()
+    if (
+        not there & {*names}
+        and node not in preflight.with_data(whole)
+        and not _counted(whole, node)
+    ):
+        yield "n'a ni conteneur ni données : rien à retirer"
+    elif (change := upgrade_state.load(whole.home)) and change.kept == node:
+        yield f"garde les données de PostgreSQL {change.before} : « invoke upgrade --keep » d'abord"
+    elif kind_of(node) == "pg" and containers.health(whole)[node] in containers.RUNNING:
+        yield from _leaning(whole, node)
+
+
+def _counted(whole: Cluster, node: str) -> bool:
+    """Tell whether etcd still counts a member, though its machine may be gone."""
+    if kind_of(node) != "etcd":
+        return False
+    client = etcd_member.root(whole, [member for member in whole.etcd if member != node])
+    return etcd_member.peer_url(whole.topology, node) in etcd_member.urls(client)
+
+
+def _leaning(whole: Cluster, node: str) -> Iterator[str]:
+    """Yield it of a PostgreSQL; that another can be synchronous, machines.yml has shown."""
+    if Patroni(whole).leader() == node:
+        yield "est le primaire : « invoke switchover » d'abord"
+    elif followers := postgres.run_sql(whole.topology, node, FOLLOWERS).split():
+        yield f"alimente {', '.join(followers)}"
+
+
+def _delete(whole: Cluster, node: str) -> None:
+    """Stop a node as at a shutdown, its network last, then remove its containers and volumes.
+
+    Those too that it had beside others.
+    """
+    present, left = containers.inspected(whole).keys(), without(whole, [node]).topology
+    for name in reversed(whole.topology.container_names):
+        if name in present and name not in left.container_names:
+            container = whole.topology.container(name)
+            # What holds a network open has nothing to save, and would not hear SIGTERM.
+            if name not in whole.topology.holders:
+                engine.containers.stop(container, grace=bootstrap.STOP_SECONDS)
+            engine.containers.remove(container)
+    kept = delivery.volumes(left)
+    gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
+    for machine in whole.topology.machines:
+        # Also those of the disks that its line described, and its former copies.
+        own = {v for v in disk_volumes.store(whole, machine).places() if v.endswith(f"-{node}")}
+        disk_volumes.delete(whole, machine, gone | own)
+
+
+def _listed(cluster: Cluster, node: str) -> str | None:
+    return "encore connu" if node in [m.name for m in Patroni(cluster).members()] else None
+
+
+def _with(cluster: Cluster, name: str) -> Cluster:
+    """Return the cluster as if this node were still described, where its containers are."""
+    places = cluster.topology.places
+    if not NODE.fullmatch(name):
+        raise CitadelleError(f"« {name} » n'est pas un nom de nœud (pg4, haproxy3…).")
+    if name in cluster.topology.nodes:
+        line = places.node(name).line
+        raise CitadelleError(
+            f"{name} est décrit : retirez d'abord la ligne {line} de machines.yml."
+        )
+    machine = _found(cluster, name) if cluster.topology.several else places.machines[0]
+    gone = Node(name, 0, machine.name, places.datacenters[0], "")
+    return having(cluster, (*places.nodes, gone))
+
+
+def _found(cluster: Cluster, node: str) -> Machine:
+    """Return the machine that has a node's containers or volumes, the first if none has."""
+    things = (thing for kind in ("container", "volume") for thing in owned(cluster, kind))
+    left = (engine.where(thing) for thing in things if re.search(rf"[-_]{node}\b", thing))
+    return next(left, cluster.topology.machines[0])

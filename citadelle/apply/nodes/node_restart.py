@@ -1,0 +1,358 @@
+"""How one node is restarted or replaced without an error for pooled clients, by kind.
+
+Why PAUSE for a load balancer, and for readers when a replica leaves: PgBouncer's connections
+run through them. A drain would not do: new connections still go to both load balancers by
+turns, and one that fails while its pool is empty is an error for the client that waits for it
+("server login has been failing"). Held clients notice nothing, and a restart takes a second.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+
+import httpx
+
+from citadelle.apply import bootstrap, readiness
+from citadelle.apply.bootstrap import STOP_SECONDS
+from citadelle.apply.defaults import DRAIN_SECONDS
+from citadelle.apply.nodes import disk_moves
+from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.plan.rollout import serving
+from citadelle.apply.switchover import pause, sessions, switchover, transactions
+from citadelle.apply.switchover.drain import HELD_SECONDS, Wait
+from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
+from citadelle.apply.switchover.transactions import Patience
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.clients import engine, haproxy, pgbouncer, postgres
+from citadelle.clients.haproxy import Routing
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.pgbouncer import Connection, Order
+from citadelle.machines import data_volumes
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import console_word
+
+# After `--drain`, connections idle for so many seconds are closed, while there are any: an
+# application's pool sees that its idle connection is closed and opens another one, without an
+# error. A client that sends its next request just then sees one, so the stages stay far below
+# what applications breathe between two transactions: at 20 ms, clients with a pause of 20 ms
+# were closed just as they spoke.
+IDLE_SECONDS = (0.5, 0.005, 0.001)
+# A replica that has just restarted catches up before HAProxy counts it in, in seconds.
+READER_SECONDS = 120.0
+# A replica replays what it missed; what pooled clients may wait for a primary that restarts.
+BACK_SECONDS, RESTART_SECONDS = 240, 30
+# A primary and its only replica.
+ONE_READER = 2
+# PgBouncer looks at idle clients three times per second (full_maint_period in its janitor.c).
+IDLE_STAGE_SECONDS = 3.0
+
+
+@dataclass
+class Roll:
+    """What every step works on; ``notes`` are what clients may have noticed, in French."""
+
+    cluster: Cluster
+    steps: Steps = field(default_factory=Steps)
+    drain_seconds: float = DRAIN_SECONDS
+    patience: Patience = field(default_factory=Patience)
+    notes: list[str] = field(default_factory=list)
+
+    def note(self, held: Pause) -> None:
+        """Keep what clients may have noticed of a pause."""
+        if problem := held.problem():
+            self.notes.append(problem)
+
+    def show(self) -> None:
+        """Print the total and what clients may have noticed."""
+        total = sum(seconds for _, seconds in self.steps.durations)
+        console.print(f"Tous les nœuds demandés sont passés, en {total:.0f} s.")
+        for note in self.notes:
+            console.print(f"[yellow]![/] {plain(note)}")
+
+    def wait_back(self, title: str) -> None:
+        """Wait until the cluster is healthy again."""
+        with self.steps.step(title):
+            readiness.wait_healthy(self.cluster, BACK_SECONDS)
+
+
+def restart(roll: Roll, action: Action) -> None:
+    """Restart or replace containers of one node; they may still be coming back on return."""
+    topology, node = roll.cluster.topology, action.target
+    if not serving(topology, node) & {*action.containers}:
+        with roll.steps.step(f"{', '.join(action.containers)} : redémarrage"):
+            _renew(roll, action, action.containers)
+    elif node in topology.pg:
+        _pod(roll, action)
+    elif node in topology.haproxy:
+        _balancer(roll, action)
+    elif node in topology.pgbouncer:
+        _pooler(roll, action)
+    else:
+        # A member that stops hands its leadership over by itself; archives wait for the repository.
+        with roll.steps.step(f"{node} : redémarrage") as tell:
+            _renew(roll, action, topology.services(node), tell)
+
+
+def _renew(
+    roll: Roll, action: Action, names: Sequence[str], tell: Callable[[str], None] | None = None
+) -> None:
+    """Have these run as they are defined now, and the action's among them as new processes.
+
+    With ``tell``, the node's volumes move to their disks meanwhile.
+    """
+    if action.kind is Kind.STOP:
+        bootstrap.stop_in_order(roll.cluster, names)
+        return
+    topology = roll.cluster.topology
+    containers = [topology.container(name) for name in names]
+
+    def started() -> list[datetime]:
+        return [engine.containers.get(one).started for one in containers]
+
+    before = after = started()
+    if action.kind is Kind.REPLACE:
+        if tell:
+            disk_moves.move(roll.cluster, action.target, tell)
+        if {*names} & {*action.containers} & {*topology.holders}:
+            _stop_joined(roll.cluster, names)
+        bootstrap.start_alone(roll.cluster, names)
+        after = started()
+    # Restarting a holder would take the network from those that live in it.
+    wanted = {*action.containers} - {*topology.holders}
+    rows = zip(names, containers, before, after, strict=True)
+    if left := [container for name, container, was, now in rows if name in wanted and was == now]:
+        engine.containers.restart(*left, grace=STOP_SECONDS)
+
+
+def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
+    """Stop those that exist and live in a holder's network: Compose on Docker kills it first.
+
+    Without a network, etcd's leader cannot hand over, and the primary may demote itself during the
+    election.
+    """
+    own: dict[str, str] = {cluster.topology.container(name): name for name in names}
+    joined = [own[one.name] for one in engine.containers.find(*own) if one.joined]
+    bootstrap.stop_in_order(cluster, joined, STOP_SECONDS)
+
+
+def primary(roll: Roll, node: str) -> None:
+    """Restart the primary's PostgreSQL in place, while pooled clients wait; it keeps its lock."""
+    cluster, patroni, balancers = roll.cluster, Patroni(roll.cluster), Routing(roll.cluster)
+
+    def pending() -> str | None:
+        return None if patroni.state(node).get("pending_restart") else "pas encore lus par Patroni"
+
+    wait_until(pending, "Nouveaux paramètres", 3 * cluster.settings.patroni_ttl)
+    ready = partial(switchover.checkpoint, cluster.topology, [node])
+    wait = Wait(roll.patience, direct=True, prepare=ready)
+    with (
+        pause.paused(cluster, roll.steps, seconds=RESTART_SECONDS, wait=wait) as held,
+        roll.steps.step(f"{node} : redémarrage de PostgreSQL sur place"),
+    ):
+        # Without a timeout of its own, primary_start_timeout would give the lock up at once.
+        body = {"role": "primary", "timeout": BACK_SECONDS}
+        try:
+            options = {"body": body, "auth": patroni.auth, "seconds": BACK_SECONDS}
+            answer = patroni.request(node, "POST", "/restart", **options)
+        except httpx.HTTPError as error:
+            raise CitadelleError(f"Patroni ne répond plus ({error}).") from None
+        if answer.is_error:
+            raise CitadelleError(f"Patroni refuse : {answer.status_code} {answer.text.strip()}")
+        _wait_settled(roll, balancers, node, held)
+    roll.note(held)
+
+
+def _pod(roll: Roll, action: Action) -> None:
+    """A replica's pod, without readers behind it."""
+    topology, steps, node = roll.cluster.topology, roll.steps, action.target
+    network, database, gateway, *beside = topology.services(node)
+    transactions.await_overflowed(roll.cluster, node, roll.patience)
+    retire_replica(roll, node)
+    try:
+        with steps.step(f"{node} : PostgreSQL") as tell:
+            _renew(roll, action, (network, database, *beside), tell)
+        # Last: the load balancers only come back to a replica that has restarted already.
+        with steps.step(f"{node} : passerelle"):
+            bootstrap.start_alone(roll.cluster, (network, gateway))
+    except BaseException:
+        # The engine revives no gateway that was stopped: a new primary would be out of reach.
+        with suppress(CitadelleError):
+            bootstrap.start_alone(roll.cluster, topology.services(node))
+        raise
+
+
+def retire_replica(roll: Roll, node: str) -> None:
+    """Have a replica ready to stop: little to write, no readers, its gateway stopped."""
+    topology = roll.cluster.topology
+    with roll.steps.step(f"{node} : point de contrôle"):
+        data_volumes.ensure_unarchived(roll.cluster, node)
+        postgres.checkpoint(topology, node)
+    _wait_other_reader(roll, node)
+    _leave_reads(roll, node, topology.container(f"{node}-gw"))
+
+
+def _wait_other_reader(roll: Roll, node: str) -> None:
+    """Wait until another replica serves readers, unless the primary does as a last resort."""
+    if roll.cluster.settings.haproxy_ro_primary == "secours":
+        return
+    if len(roll.cluster.pg) == ONE_READER:
+        roll.notes.append(
+            f"{node}, seul réplica : les lectures ont manqué pendant son redémarrage. "
+            "HAPROXY_RO_PRIMARY=secours les donne alors au primaire."
+        )
+        return
+    balancers = Routing(roll.cluster)
+    with roll.steps.step(f"{node} : un autre réplica sert les lectures"):
+        wait_until(
+            lambda: haproxy.only_reader(balancers.routes(), node),
+            "Lectures",
+            READER_SECONDS,
+            "Rien n'a été touché ; le retard de chaque réplica : « invoke status ».",
+        )
+
+
+def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
+    """Stop the gateway, and hold readers until both load balancers have noticed."""
+    balancers, wait = Routing(roll.cluster), Wait(roll.patience)
+    try:
+        with (
+            pause.paused(roll.cluster, roll.steps, lambda d: d.read_only, wait=wait) as held,
+            roll.steps.step(f"{node} : plus de lectures"),
+        ):
+            # The wait may have been long.
+            if Patroni(roll.cluster).leader() == node:
+                raise CitadelleError(f"{node} vient de devenir le primaire.")
+            engine.containers.stop(gateway)
+            wait_until(
+                lambda: haproxy.reads_from(balancers.routes(), node),
+                f"{node} sans lectures",
+                held.left(),
+                poll=haproxy.POLL_SECONDS,
+            )
+    except BaseException:
+        # Nothing else was touched: the replica serves again.
+        with suppress(CitadelleError):
+            engine.containers.start(gateway)
+        raise
+    roll.note(held)
+
+
+def _balancer(roll: Roll, action: Action) -> None:
+    """A load balancer, between two transactions of every client."""
+    balancers, node = Routing(roll.cluster), action.target
+    leader = Patroni(roll.cluster).leader() or ""
+    if wrong := haproxy.unsettled(balancers.routes(), leader):
+        raise CitadelleError(f"{wrong} : pas le moment.")
+    with (
+        pause.paused(roll.cluster, roll.steps, wait=Wait(roll.patience, sessions=True)) as held,
+        roll.steps.step(f"{node} : redémarrage"),
+    ):
+        _renew(roll, action, [node])
+        _wait_settled(roll, balancers, leader, held)
+    roll.note(held)
+    if beside := [name for name in action.containers if name != node]:
+        with roll.steps.step(f"{', '.join(beside)} : redémarrage"):
+            _renew(roll, action, beside)
+
+
+def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> None:
+    """Hold clients until it is right, or as long as they may be held: then it is noted."""
+    try:
+        wait_until(
+            lambda: haproxy.unsettled(balancers.routes(), leader),
+            "HAProxy",
+            held.left(),
+            poll=haproxy.POLL_SECONDS,
+        )
+    except CitadelleError as error:
+        roll.notes.append(f"{error} Les clients n'ont pas attendu : ils ont pu voir des erreurs.")
+
+
+def _pooler(roll: Roll, action: Action) -> None:
+    """A pooler, once its clients have left for the other one.
+
+    PostgreSQL's protocol has no way to send a client elsewhere: `max_lifetime` of an
+    application's pool below the drain makes it leave by itself. Who does not is closed while
+    idle; who never is, between two transactions.
+    """
+    topology, node = roll.cluster.topology, action.target
+    with ExitStack() as stack:
+        with roll.steps.step(f"{node} : départ des clients"):
+            # All before SHUTDOWN, which closes the port to new connections. An open console
+            # keeps the process alive until it is restarted.
+            console = stack.enter_context(pgbouncer.opened(roll.cluster, node))
+            waiting = [
+                Order(
+                    d,
+                    f"PAUSE {console_word(d.name)}",
+                    stack.enter_context(pgbouncer.opened(roll.cluster, node)),
+                )
+                for d in pgbouncer.databases(topology, node, console, sessions=True)
+            ]
+            try:
+                pgbouncer.close_port(console)
+                left = _drain(roll, node, console, [o for o in waiting if o.database.session])
+            except BaseException:
+                # Its port stays closed to new clients until a restart, and no check sees it.
+                _renew(roll, action, topology.services(node))
+                raise
+        with roll.steps.step(
+            f"{node} : {'fermeture' if action.kind is Kind.STOP else 'redémarrage'}"
+        ):
+            if left:
+                _cut(roll, node, left, [o for o in waiting if not o.database.session])
+            _renew(roll, action, topology.services(node))
+
+
+def _drain(roll: Roll, node: str, console: Connection, pause_sessions: list[Order]) -> int:
+    """Wait for clients to leave, then close the idle ones; return how many are left."""
+    late = left = _wait_gone(console, roll.drain_seconds)
+    if late:
+        entries = [order.database for order in pgbouncer.give(pause_sessions, pause.SENT_SECONDS)]
+        if not sessions.drain(roll.cluster, {node: console}, entries, _last_wait(roll)):
+            roll.notes.append(f"{node} : des sessions ont été coupées dans une transaction.")
+        pgbouncer.close_sessions(console)
+    for idle in IDLE_SECONDS:
+        if left:
+            pgbouncer.close_idle(console, idle)
+            left = _wait_gone(console, IDLE_STAGE_SECONDS)
+    if late:
+        roll.notes.append(
+            f"{node} : {late} clients n'étaient pas partis après {roll.drain_seconds:.0f} s ; "
+            "leurs connexions ont été fermées, inactives. Seule une requête partie à cet instant "
+            "a pu voir une erreur."
+        )
+    return left
+
+
+def _wait_gone(console: Connection, seconds: float) -> int:
+    def missing() -> str | None:
+        left = pgbouncer.clients(console)
+        return quantity(left, "client") if left else None
+
+    try:
+        wait_until(missing, "Départ des clients", seconds, poll=haproxy.POLL_SECONDS)
+    except CitadelleError:
+        return pgbouncer.clients(console)
+    return 0
+
+
+def _last_wait(roll: Roll) -> float:
+    """Return how long a pooler's last transactions may take, in seconds."""
+    patience = roll.patience
+    most = patience.wait if patience.terminate_after is None else patience.terminate_after
+    # Only this pooler's last clients wait meanwhile, and for less than query_wait_timeout.
+    return max(PAUSE_SECONDS, min(most, HELD_SECONDS))
+
+
+def _cut(roll: Roll, node: str, left: int, waiting: list[Order]) -> None:
+    """Let transactions end before connections are closed; say what clients will see."""
+    late = pgbouncer.give(waiting, _last_wait(roll))
+    how = "peut-être dans une transaction" if late else "entre deux transactions"
+    roll.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

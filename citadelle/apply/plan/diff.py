@@ -1,0 +1,209 @@
+"""The actions that bring what runs to what is described, each by the gentlest way. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from citadelle.apply.plan import parameters, rollout
+from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.desired import Desired
+from citadelle.apply.plan.observed import Observed
+from citadelle.apply.plan.rollout import PENDING, Scope
+from citadelle.deploy import compose, reloadable
+from citadelle.deploy.reloadable import Effect
+from citadelle.model.topology.roles import Container, Role
+
+# What may differ between two `build/compose.env` while old and new nodes work together.
+ROLLING = (
+    *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
+    *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
+)
+CLUSTER = "cluster"
+OUTAGE = "coupure du service, pour tous les clients"
+
+
+def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[Action]:
+    """Return the actions in their order; none when the cluster is what is described.
+
+    After a start, or a replacement of everything, what is left is planned again.
+    """
+    build = [*_build(observed)]
+    if everything := _replace_all(desired, observed):
+        return [*build, everything]
+    start = [*_start(desired, observed)]
+    if not observed.health.leader:
+        return [*build, *start]
+    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=observed.declarations)
+    accounts = [sql] if observed.accounts else []
+    # The schema may need what only the new image has.
+    late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)
+    reloaded = [*reloads(desired, observed)]
+    # The alert on certificates learns their new ends once every listener has them.
+    watch = [action for action in reloaded if action.target in desired.topology.watch]
+    return [
+        *build,
+        *start,
+        *_deliver(desired, observed),
+        *_containers(desired, observed),
+        *([] if late else accounts),
+        *_configure(desired, observed),
+        *(action for action in reloaded if action not in watch),
+        *rollout.actions(desired, observed, scope),
+        *(accounts if late else []),
+        *watch,
+    ]
+
+
+def _build(observed: Observed) -> Iterator[Action]:
+    if observed.missing_images:
+        yield Action(Kind.BUILD, "images", f"absentes : {', '.join(observed.missing_images)}")
+
+
+def _replace_all(desired: Desired, observed: Observed) -> Action | None:
+    """Return it when running containers must change, and cannot one after the other."""
+    running = [name for name, one in observed.containers.items() if one.started]
+    if not running:
+        return None
+    changes = tuple(_cluster_wide(desired, observed))
+    outdated = rollout.outdated(desired, observed)
+    closed = [p for p in observed.health.closed if f"{p}-net" in outdated]
+    if changes:
+        reason = f"{', '.join(one.name for one in changes)} change pour tout le cluster à la fois"
+    elif observed.interrupted:
+        reason = "un changement de tout le cluster a été interrompu"
+    elif (
+        not observed.health.leader
+        and {*outdated} & {*running}
+        and {*running} & {*desired.topology.pg}
+    ):
+        reason = "des conteneurs sont à remplacer, et aucun primaire ne répond"
+    elif len(closed) == len(desired.topology.pgbouncer):
+        reason = "les ports de tous les PgBouncer changent"
+    else:
+        return None
+    return Action(Kind.REPLACE_ALL, CLUSTER, reason, OUTAGE, changes, outage=True)
+
+
+def _cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
+    """Yield the ports, networks, authorities and secrets on which all nodes must agree."""
+    before = observed.environment
+    for name, wanted in sorted(desired.environment.items()) if before else ():
+        old = before.get(name)
+        # Not remembered by an earlier version, or by this workstation; or a new role's account.
+        if old == wanted or name in ROLLING or (old is None and name != "GENERATION"):
+            continue
+        if not name.startswith(compose.AUTHORITY):
+            secret = name in compose.SECRET_DIGESTS
+            shown = "un mot de passe interne" if name == compose.INTERNAL_SECRETS else name
+            yield Change(
+                shown, *(("(secret)", "(autre secret)") if secret else (old or "", wanted))
+            )
+        elif old not in observed.trusted:
+            yield Change(name, old or "", wanted)
+
+
+def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
+    health, topology = observed.health, desired.topology
+    if not any(one.started for one in observed.containers.values()):
+        yield Action(Kind.START, CLUSTER, "rien ne tourne", "le service commence")
+        return
+    new = [
+        node for node in topology.nodes if health.containers[topology.services(node)[0]] == "absent"
+    ]
+    if new and health.leader:
+        yield from (Action(Kind.ADD, node, "nouveau nœud") for node in new)
+    elif problems := unhealthy(observed):
+        yield Action(Kind.START, CLUSTER, "; ".join(problems), "ce qui sert continue")
+
+
+def unhealthy(observed: Observed) -> list[str]:
+    """Return the cluster's problems, but those that the plan's own actions cure."""
+    health = observed.health
+    # A new password of the application is refused until PostgreSQL has it.
+    logins = [f"{p} : {why}" for p, why in health.refusals.items() if p not in health.closed]
+    cured = logins if observed.accounts else []
+    return [one for one in health.problems(health.new_containers) if one not in cured]
+
+
+def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
+    """Yield those that nodes gain or lose, as a copy of the backups that .env turns on or off."""
+    topology = desired.topology
+    for name in observed.containers:
+        if name not in topology.container_names and name.partition("-")[0] in topology.nodes:
+            effect = rollout.VIP_GONE if name.endswith("-vip") else "rien"
+            reason = "conteneur qui n'est plus décrit"
+            yield Action(Kind.REMOVE, name, reason, effect, containers=(name,))
+    for name in observed.health.new_containers:
+        yield Action(Kind.ADD, name, "nouveau conteneur", containers=(name,))
+
+
+def _undelivered(desired: Desired, observed: Observed, reader: str) -> set[str]:
+    """Return the files that a volume lacks, has otherwise, or has too many."""
+    there = {path: one.sha256 for path, one in observed.files.get(reader, {}).items()}
+    return {path for path, _ in there.items() ^ desired.files[reader].items()}
+
+
+def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
+    for reader in desired.topology.readers:
+        if desired.topology.machine(reader.node).name in observed.health.silent:
+            continue
+        if paths := tuple(sorted(_undelivered(desired, observed, reader.name))):
+            changes = desired.causes.get(reader.name, ())
+            yield Action(Kind.DELIVER, reader.name, _named(paths), changes=changes, files=paths)
+
+
+def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:
+    if observed.shared is None:
+        return
+    if changes := tuple(_differences(desired.shared, observed.shared)):
+        yield Action(Kind.CONFIGURE, CLUSTER, "configuration partagée de Patroni", changes=changes)
+
+
+def _differences(wanted: Mapping[str, Any], found: object) -> Iterator[Change]:
+    for name, value in wanted.items():
+        there = found.get(name) if isinstance(found, dict) else None
+        if isinstance(value, dict):
+            yield from _differences(value, there)
+        elif there != value:
+            yield Change(name, "" if there is None else str(there), str(value))
+
+
+def reloads(desired: Desired, observed: Observed, *, replacing: bool = True) -> Iterator[Action]:
+    """Yield the containers that run with older files than they should, and can reload them.
+
+    ``replacing`` says that those that are outdated will be replaced next.
+    """
+    outdated = rollout.outdated(desired, observed) if replacing else {}
+    for container in desired.topology.containers:
+        paths = _unloaded(desired, observed, container)
+        if container.name in outdated:
+            # Its successor reads them; who may enter cannot wait for that.
+            rules = container.role is not Role.WATCH
+            paths = [path for path in paths if rules and not reloadable.is_leaf(path)]
+        if paths:
+            server = observed.servers.get(container.name)
+            changes = parameters.reloaded(desired, server) if server else ()
+            yield Action(
+                Kind.RELOAD, container.name, _named(paths), changes=changes, files=tuple(paths)
+            )
+
+
+def _unloaded(desired: Desired, observed: Observed, container: Container) -> list[str]:
+    """Return the files that a reload would bring; certificates read at each use are checked too."""
+    name, instance = container.name, observed.containers.get(container.name)
+    if instance is None or instance.started is None:
+        return []
+    there, waiting = observed.files.get(name, {}), _undelivered(desired, observed, name)
+    seen = observed.record.reloaded if observed.record else {}
+    return [
+        path
+        for path in sorted(desired.files[name])
+        if reloadable.is_leaf(path) or reloadable.effect(container.role, path) is Effect.RELOAD
+        if path in waiting or instance.started < there[path].ctime != seen.get(f"{name}/{path}")
+    ]
+
+
+def _named(paths: tuple[str, ...] | list[str]) -> str:
+    names = ("certificats" if reloadable.is_leaf(path) else path for path in paths)
+    return ", ".join(dict.fromkeys("autorités" if n.startswith("tls/") else n for n in names))

@@ -1,0 +1,199 @@
+"""What runs, and what each process has loaded: one parallel look, which changes nothing."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from citadelle import pki
+from citadelle.apply import applied
+from citadelle.apply.applied import Record
+from citadelle.apply.plan.actions import Change
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, containers, delivery, disk_checks, images, reloadable
+from citadelle.deploy.delivery import Delivered
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.observe import status
+from citadelle.observe.snapshot import Status
+
+Found = TypeVar("Found")
+
+# A frozen PostgreSQL is told by the cluster's health.
+ANSWER_SECONDS = 10
+# Where the superuser's role has a value of its own, others have that of the file.
+PARAMETERS = f"""
+WITH file AS (SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings)
+SELECT json_build_object(
+  'written', (SELECT json_object_agg(name, setting) FROM file
+    WHERE sourcefile = '/etc/citadelle/{reloadable.PARAMETERS}' AND name IS NOT NULL),
+  'settings', (SELECT json_object_agg(lower(s.name), json_build_array(
+      CASE WHEN source = 'user' THEN coalesce(file.setting, boot_val)
+        ELSE current_setting(s.name) END,
+      s.setting, context = 'postmaster', pending_restart, source = 'configuration file'))
+    FROM pg_settings s LEFT JOIN file ON file.name = lower(s.name) AND applied));
+"""  # noqa: S608  # a constant
+
+
+@dataclass(frozen=True)
+class Setting:
+    """One row of pg_settings: ``shown`` has its unit, ``raw`` has none."""
+
+    shown: str
+    raw: str
+    needs_restart: bool = False
+    pending: bool = False
+    from_file: bool = False
+
+
+@dataclass(frozen=True)
+class Server:
+    """One PostgreSQL: what its delivered file says, and what is in force."""
+
+    written: Mapping[str, str]
+    settings: Mapping[str, Setting]
+
+
+@dataclass(frozen=True)
+class Instance:
+    """One container: its labels, and since when it runs (None: it does not)."""
+
+    startup: str
+    definition: str
+    image: str
+    started: float | None
+    # In the network of a holder that was replaced since.
+    detached: bool = False
+
+
+@dataclass(frozen=True)
+class Observed:
+    """What does not answer is absent."""
+
+    health: Status
+    containers: Mapping[str, Instance] = field(default_factory=dict)
+    files: Mapping[str, Mapping[str, Delivered]] = field(default_factory=dict)
+    servers: Mapping[str, Server] = field(default_factory=dict)
+    shared: Mapping[str, Any] | None = None
+    # What differs in PostgreSQL's roles and databases, in French.
+    accounts: tuple[str, ...] = ()
+    declarations: tuple[Change, ...] = ()
+    # Declared databases and slots that have vanished, in French.
+    lost: tuple[str, ...] = ()
+    # Why its data would not start with the wanted settings.
+    unstartable: tuple[str, ...] = ()
+    record: Record | None = None
+    # What all nodes were last given to agree on (build/compose.env), and
+    # those of its authorities that are still trusted.
+    environment: Mapping[str, str] = field(default_factory=dict)
+    trusted: frozenset[str] = frozenset()
+    # A replacement of everything at once was cut short.
+    interrupted: bool = False
+    # The edition of the images to go by, and those of them that this machine lacks.
+    edition: str | None = None
+    missing_images: tuple[str, ...] = ()
+    # The volumes that are not on the disks of machines.yml.
+    moves: tuple[disk_checks.Move, ...] = ()
+
+
+def look(cluster: Cluster, health: Status | None = None) -> Observed:
+    """Return it; ``health`` if the caller has just seen it."""
+    found, silent = (health.inspected, health.silent) if health else containers.look(cluster)
+    states = containers.words(cluster.topology, found, silent)
+    running = [node for node in cluster.pg if states[node] in containers.RUNNING]
+    with ThreadPoolExecutor(len(cluster.pg) + 6) as pool:
+        # What the engines run takes longest: it goes on while the components are asked.
+        files = pool.submit(delivery.listing, cluster, found)
+        servers = {node: _attempt(pool, server, cluster, node) for node in running}
+        stored = pool.submit(_images, cluster, found)
+        moves = pool.submit(disk_checks.pending, cluster, silent)
+        seen = health or status.health(cluster, (found, silent))
+        leader = seen.leader if seen.leader in running else None
+        shared = _attempt(pool, Patroni(cluster).configuration, leader) if leader else None
+        roles = _attempt(pool, accounts.pending, cluster.topology, leader) if leader else None
+        up = any(member.healthy for member in seen.etcd)
+        record = _attempt(pool, applied.read, cluster) if up else None
+    edition, missing = stored.result()
+    known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
+    # The cluster's own memory first: this workstation's may be absent, or older.
+    environment = known.environment if known else local
+    authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
+    sql = (roles.result() if roles else None) or accounts.Pending()
+    return Observed(
+        health=seen,
+        containers={
+            name: _instance(one, found.get(f"{name.partition('-')[0]}-net"))
+            for name, one in found.items()
+            if one.lasting
+        },
+        files=files.result(),
+        servers={node: said for node, asked in servers.items() if (said := asked.result())},
+        shared=shared.result() if shared else None,
+        accounts=sql.reasons,
+        declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
+        lost=sql.lost,
+        unstartable=sql.unstartable,
+        record=known,
+        environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
+        trusted=frozenset(
+            one
+            for plane, one in authorities.items()
+            if one and pki.trusts(cluster.home, plane, one)
+        ),
+        interrupted=_interrupted(cluster, local),
+        edition=edition,
+        missing_images=missing,
+        moves=moves.result(),
+    )
+
+
+def _interrupted(cluster: Cluster, environment: Mapping[str, str]) -> bool:
+    """Tell whether some nodes may have new ports or passwords, and others the old ones."""
+    begun, before = map(compose.read_env, (cluster.home.replacing, cluster.home.rotation))
+    password = cluster.settings.etcd_root_password.reveal()
+    rotating = before.get("ETCD_ROOT_PASSWORD", password) != password
+    return rotating or (bool(begun) and begun == environment)
+
+
+def _attempt(
+    pool: ThreadPoolExecutor, ask: Callable[..., Found | None], *arguments: object
+) -> Future[Found | None]:
+    def answer() -> Found | None:
+        try:
+            return ask(*arguments)
+        except CitadelleError:
+            return None
+
+    return pool.submit(answer)
+
+
+def server(cluster: Cluster, node: str) -> Server:
+    """Return a node's parameters; CitadelleError when it does not answer."""
+    said = json.loads(postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS))
+    settings = {name: Setting(*row) for name, row in said["settings"].items()}
+    return Server(said["written"] or {}, settings)
+
+
+def _instance(found: engine.Container, holder: engine.Container | None) -> Instance:
+    return Instance(
+        found.labels.get(delivery.LABEL, ""),
+        found.labels.get(compose.LABEL, ""),
+        found.image,
+        found.started.timestamp() if found.running else None,
+        detached=holder is not None and found.joined not in ("", holder.id),
+    )
+
+
+def _images(cluster: Cluster, found: containers.Found) -> tuple[str, tuple[str, ...]]:
+    """Return the latest edition, be it one that another workstation built, and what it lacks."""
+    topology, used = cluster.topology, {one.image for one in found.values()}
+    running = images.editions(used, images.name(topology, "pod", ""))
+    present = images.known(f"{cluster.name}/*")
+    edition = max({images.latest_edition(topology, present), *running})
+    return edition, tuple(images.missing(topology, edition, present))

@@ -1,0 +1,186 @@
+"""A cluster's plan of this moment, and how it is shown."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from jinja2 import UndefinedError
+
+from citadelle.apply import applied
+from citadelle.apply.plan import desired, observed
+from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.desired import Desired
+from citadelle.apply.plan.diff import plan
+from citadelle.apply.plan.observed import Observed
+from citadelle.apply.plan.rollout import PENDING, Scope
+from citadelle.apply.switchover import unlogged
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.progress import console, plain
+from citadelle.deploy import images
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import FIELDS
+from citadelle.observe.snapshot import Status
+
+TITLES = {
+    Kind.BUILD: "Construction",
+    Kind.REPLACE_ALL: "Remplacement de tout à la fois",
+    Kind.START: "Démarrage",
+    Kind.ADD: "Ajout",
+    Kind.REMOVE: "Suppression",
+    Kind.DELIVER: "Livraison",
+    Kind.SQL: "SQL",
+    Kind.CONFIGURE: "Configuration",
+    Kind.RELOAD: "Rechargement",
+    Kind.RESTART: "Redémarrage",
+    Kind.REPLACE: "Remplacement",
+    Kind.SWITCHOVER: "Bascule",
+    Kind.RESTART_PRIMARY: "Redémarrage du primaire sur place",
+    Kind.SYNCHRONOUS: "Réplica synchrone provisoire",
+    Kind.STOP: "Arrêt",
+    Kind.RESUME: "Relance",
+}
+# Done for all their targets at once.
+TOGETHER = (Kind.DELIVER, Kind.RELOAD)
+ONLINE = (Kind.DELIVER, Kind.SQL, Kind.CONFIGURE, Kind.RELOAD)
+SHOWN_TARGETS = 6
+
+
+@dataclass(frozen=True)
+class Plan:
+    """The actions, and what they were computed from."""
+
+    actions: Sequence[Action]
+    desired: Desired
+    observed: Observed
+    # The UNLOGGED tables that it empties (French).
+    emptied: str = ""
+
+    @property
+    def changes(self) -> list[Action]:
+        """The actions that make the cluster another one, rather than mend it."""
+        return [action for action in self.actions if action.kind not in (Kind.START, Kind.BUILD)]
+
+    @property
+    def online(self) -> bool:
+        """Whether it leaves every container as it is."""
+        return all(action.kind in ONLINE for action in self.actions)
+
+    def of(self, *kinds: Kind) -> list[Action]:
+        """Return the actions of some kinds."""
+        return [action for action in self.actions if action.kind in kinds]
+
+
+def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None) -> Plan:
+    """Look at the cluster, and return what would bring it to what is described."""
+    with ThreadPoolExecutor(1) as pool:
+        look = pool.submit(observed.look, cluster, health)
+        wanted = desired.of(cluster)
+    if (seen := look.result()).edition != images.current_edition():
+        wanted = desired.of(cluster, seen.edition)
+    return Plan(plan(wanted, seen, scope), wanted, seen)
+
+
+def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
+    """Return the plan with, on each action, the variables of .env that cause it."""
+    if not (found.actions and found.observed.record):
+        return found
+    causes: dict[str, tuple[Change, ...]] = {}
+    for change in applied.changes(found.observed.record.inputs, applied.inputs(cluster)):
+        for name in _concerned(cluster, found, change):
+            causes[name] = (*causes.get(name, ()), change)
+    wanted = replace(found.desired, causes=causes)
+    return Plan(plan(wanted, found.observed, scope), wanted, found.observed)
+
+
+def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
+    """Return the plan with, on its change of primary, the tables that this empties."""
+    leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
+    if not (leader and changes and (emptied := unlogged.warning(cluster.topology, leader))):
+        return found
+    actions = [
+        replace(one, effect=f"{one.effect} ; {emptied}") if one in changes else one
+        for one in found.actions
+    ]
+    return replace(found, actions=actions, emptied=emptied)
+
+
+def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
+    """Yield the containers that would be given something else with the variable's old value."""
+    if change.name not in FIELDS:
+        return
+    # An old value may be a secret's stand-in, or make no sense beside the new ones.
+    with suppress(ValueError, LookupError, OSError, CitadelleError, UndefinedError):
+        old = FIELDS[change.name].metadata["parse"](change.old)
+        other = desired.of(
+            cluster.with_settings(**{change.name.lower(): old}), found.observed.edition
+        )
+        yield from (
+            name for name in found.desired.files if other.of(name) != found.desired.of(name)
+        )
+
+
+def pending(cluster: Cluster, health: Status) -> list[str]:
+    """Return, in French, that changes wait or the cluster has drifted; nothing if neither."""
+    if not health.leader:
+        return []
+    try:
+        found = make(cluster, health=health)
+    except (CitadelleError, OSError):  # as for a new node, which has no certificates yet
+        return ["Des changements attendent peut-être : « invoke plan » le dit."]
+    if not (actions := found.changes):
+        return [*found.observed.lost]
+    record = found.observed.record
+    if applied.conflict(cluster, record):
+        what = "Le cluster a été changé depuis un autre poste"
+    elif record and record.inputs == applied.inputs(cluster):
+        what = "Le cluster s'écarte de ce qui a été appliqué"
+    else:
+        what = "Des changements attendent"
+    return [*found.observed.lost, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
+
+
+def refuse_pending(cluster: Cluster) -> None:
+    """Raise CitadelleError when changes wait: what follows must not apply them on its way."""
+    if actions := make(cluster).changes:
+        raise CitadelleError(
+            f"Des changements attendent ({targets(actions)}) : « invoke plan » les montre, "
+            "« invoke up » les applique."
+        )
+
+
+def batches(actions: Sequence[Action]) -> list[list[Action]]:
+    """Return the actions in their order, those that are done at once together."""
+    found: list[list[Action]] = []
+    for action in actions:
+        if found and action.kind in TOGETHER and found[-1][0].kind is action.kind:
+            found[-1].append(action)
+        else:
+            found.append([action])
+    return found
+
+
+def targets(actions: Sequence[Action]) -> str:
+    """Return whom actions are about, for a line."""
+    names = [*dict.fromkeys(action.target for action in actions)]
+    more = len(names) - SHOWN_TARGETS
+    return ", ".join(names[:SHOWN_TARGETS]) + (f" et {quantity(more, 'autre')}" if more > 0 else "")
+
+
+def show(actions: Sequence[Action]) -> None:
+    """Print each step with its reason, its values and what clients will feel."""
+    for number, batch in enumerate(batches(actions), 1):
+        first = batch[0]
+        reasons = dict.fromkeys(word for one in batch for word in one.reason.split(", "))
+        lines = [
+            f"Raison : {', '.join(reasons)}",
+            *map(str, dict.fromkeys(change for one in batch for change in one.changes)),
+            f"Pour les clients : {first.effect}",
+        ]
+        mark = "[yellow]⚠[/] " if first.outage else ""
+        console.print(f"{number:2}. {mark}[bold]{TITLES[first.kind]}[/] : {targets(batch)}")
+        for line in lines:
+            console.print(f"      {plain(line)}", soft_wrap=True)

@@ -1,0 +1,208 @@
+"""Which nodes restart, and in which order, so that the service goes on. Pure.
+
+etcd (its leader last), the replicas (the remote first), the primary once a switchover made it
+one, the load balancers, the poolers, the repository, the supervision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from citadelle.apply.plan import parameters
+from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.desired import Desired
+from citadelle.apply.plan.observed import Observed
+from citadelle.deploy import reloadable
+from citadelle.deploy.reloadable import Effect
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.roles import Container
+from citadelle.observe.snapshot import Status
+
+POOLED_WAIT = "les clients du pooler attendent, sans erreur (en mode session, ils se reconnectent)"
+WRITERS_CUT = f"{POOLED_WAIT} ; les sessions directes du primaire sont coupées"
+VIP_MOVES = "si sa machine porte l'adresse virtuelle, les sessions qui y passent sont coupées"
+VIP_GONE = "sa machine ne sert plus l'adresse virtuelle"
+# By kind of node, when what serves restarts.
+EFFECTS = {
+    "etcd": "rien",
+    "pg": "ses lecteurs directs sont coupés",
+    "haproxy": f"{POOLED_WAIT} ; ses sessions directes sont coupées",
+    "pgbouncer": "ses clients se reconnectent à un autre",
+    "backup": "rien ; une sauvegarde en cours est à refaire",
+    "watch": "rien",
+}
+# The same, when the cluster has no other node of the kind.
+ALONE = {
+    "etcd": "seul etcd : les écritures s'arrêtent s'il tarde à revenir",
+    "pgbouncer": "seul PgBouncer : ses clients sont refusés quelques secondes",
+}
+
+
+@dataclass(frozen=True)
+class Scope:
+    """What is asked beside the pending changes."""
+
+    # Restart also the nodes for which nothing is pending.
+    force: bool = False
+    # Restart no other node than this one.
+    node: str = ""
+    # A new replica then serves readers while the others restart.
+    balancers_first: bool = False
+
+
+PENDING = Scope()
+
+
+def actions(desired: Desired, observed: Observed, scope: Scope) -> Iterator[Action]:
+    """Yield the restarts, one node at a time."""
+    topology, stale = desired.topology, outdated(desired, observed)
+    nodes = [node for node in order(observed.health) if scope.node in ("", node)]
+    if scope.balancers_first:
+        nodes.sort(key=lambda node: node not in topology.haproxy)
+    pg = [node for node in nodes if node in topology.pg]
+    for node in nodes:
+        if node not in pg:
+            yield from _restart(desired, observed, node, stale, force=scope.force)
+        elif node == pg[0]:
+            yield from _postgresql(desired, observed, pg, stale, force=scope.force)
+
+
+def order(seen: Status) -> list[str]:
+    """Return every node in the order of a rolling restart, from what the cluster is now."""
+    topology = seen.topology
+    leads = {m.name: m.leader for m in seen.etcd}
+    role = {m.name: m.role for m in seen.members}
+
+    def rank(node: str) -> tuple[bool, bool, bool]:
+        # The synchronous standby just before the primary: it is where the primary goes.
+        return node == seen.leader, role.get(node) == "sync_standby", not topology.is_remote(node)
+
+    return [
+        *sorted(topology.etcd, key=lambda name: leads[name]),
+        *sorted(topology.pg, key=rank),
+        *topology.haproxy,
+        *topology.pgbouncer,
+        *topology.backup,
+        *topology.watch,
+    ]
+
+
+def serving(topology: Topology, node: str) -> set[str]:
+    """Return the containers of a node that clients go through; the others stand beside them."""
+    return {node, f"{node}-net", f"{node}-gw"} & {*topology.services(node)}
+
+
+def _may_move_vip(topology: Topology, node: str, names: tuple[str, ...]) -> bool:
+    """Tell whether keepalived, or what it checks, is among these containers of a node."""
+    beside = topology.machine(node) in map(topology.machine, topology.vip_nodes)
+    checked = node in (*topology.haproxy, *topology.pgbouncer)
+    return beside and checked and bool({*names} - {f"{node}-metrics"})
+
+
+def outdated(desired: Desired, observed: Observed) -> dict[str, str]:
+    """Return why containers must be replaced or restarted, in French, by name."""
+    return {
+        container.name: reason
+        for container in desired.topology.containers
+        if container.name in observed.containers and (reason := _why(desired, observed, container))
+    }
+
+
+def new_image(desired: Desired, observed: Observed, name: str) -> Change | None:
+    """Return the change of a container's image, if it runs another one than it should."""
+    if name not in observed.containers:
+        return None
+    stage, _, tag = observed.containers[name].image.rpartition(":")
+    suffix = desired.environment["PG_SUFFIX"] if stage.endswith("/pg") else ""
+    wanted = desired.environment["IMAGE_TAG"] + suffix
+    return Change("image", tag, wanted) if tag != wanted else None
+
+
+def _why(desired: Desired, observed: Observed, container: Container) -> str:
+    name, instance = container.name, observed.containers[container.name]
+    if name == container.node and any(move.node == name for move in observed.moves):
+        return "changement de disque"
+    if new_image(desired, observed, name):
+        return "nouvelle image"
+    if instance.startup != desired.startup[name]:
+        return "fichiers lus au démarrage"
+    if instance.definition != desired.definitions[name] or instance.detached:
+        return "définition du conteneur"
+    edited = any(
+        one.sha256 != desired.files[name].get(path, one.sha256)
+        and one.ctime < (instance.started or 0)
+        and reloadable.effect(container.role, path) is Effect.RESTART
+        for path, one in observed.files.get(name, {}).items()
+    )
+    return "démarré avec un fichier modifié sur place" if edited else ""
+
+
+def _postgresql(
+    desired: Desired, observed: Observed, nodes: list[str], stale: Mapping[str, str], *, force: bool
+) -> Iterator[Action]:
+    """Yield those of PostgreSQL's nodes, given with the primary last."""
+    leader = observed.health.leader or ""
+    changes = {
+        node: parameters.restarted(desired, server) for node, server in observed.servers.items()
+    }
+    standbys, own = [node for node in nodes if node != leader], changes.get(leader, ())
+    if leader in nodes and parameters.lowered(own):
+        for node in standbys:
+            if parameters.raised(changes.get(node, ())):
+                yield from _restart(desired, observed, node, stale, changes[node], force=force)
+        reason = "baisse d'un paramètre que les réplicas suivent"
+        yield Action(Kind.RESTART_PRIMARY, leader, reason, WRITERS_CUT, own, (leader,))
+        own = ()
+    for node in standbys:
+        yield from _restart(desired, observed, node, stale, changes.get(node, ()), force=force)
+    if leader not in nodes:
+        return
+    restart = [*_restart(desired, observed, leader, stale, force=force)]
+    if own or any(serving(desired.topology, leader) & {*one.containers} for one in restart):
+        # Patroni restarts the former primary, which is all that a parameter takes.
+        yield Action(Kind.SWITCHOVER, leader, "le primaire doit redémarrer", WRITERS_CUT, own)
+    yield from restart
+
+
+def _restart(
+    desired: Desired,
+    observed: Observed,
+    node: str,
+    stale: Mapping[str, str],
+    changes: tuple[Change, ...] = (),
+    *,
+    force: bool,
+) -> Iterator[Action]:
+    """Yield a node's restart, if it needs one."""
+    topology, kind = desired.topology, kind_of(node)
+    services = topology.services(node)
+    replaced = [name for name in services if name in stale]
+    names = (
+        services if force else tuple(n for n in services if n in stale or (n == node and changes))
+    )
+    if not names:
+        return
+    reasons = [*(stale[name] for name in replaced), *(["paramètres"] if changes else [])]
+    causes = (one for name in replaced for one in desired.causes.get(name, ()))
+    images = filter(None, (new_image(desired, observed, name) for name in replaced))
+    moves = (
+        Change(move.volume, move.shown(move.source), move.shown(move.target))
+        for move in observed.moves
+        if move.node == node
+    )
+    serves = bool(serving(topology, node) & {*names})
+    alone = serves and kind in ALONE and len(topology.of(kind)) == 1
+    effect = (ALONE if alone else EFFECTS)[kind] if serves or kind == "backup" else "rien"
+    if _may_move_vip(topology, node, names):
+        effect = f"{effect} ; {VIP_MOVES}" if serves else VIP_MOVES
+    yield Action(
+        Kind.REPLACE if replaced else Kind.RESTART,
+        node,
+        ", ".join(dict.fromkeys(reasons)) or "demandé",
+        effect,
+        tuple(dict.fromkeys((*changes, *causes, *images, *moves))),
+        names,
+        outage=alone,
+    )

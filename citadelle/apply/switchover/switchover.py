@@ -1,0 +1,359 @@
+"""A planned switchover that no pooled client notices: they wait a moment, nothing fails.
+
+Checks, the end of long transactions, checkpoints (so that stopping and promoting are quick), PAUSE,
+Patroni's switchover, both load balancers on the new primary, RESUME. Only a synchronous standby is
+promoted: it has every acknowledged write.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import httpx
+
+from citadelle.apply.nodes import etcd_leader
+from citadelle.apply.switchover import pause, unlogged
+from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.pause import Pause
+from citadelle.apply.switchover.transactions import Patience
+from citadelle.base import progress
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import decimal, size
+from citadelle.base.progress import Steps, console, wait_until
+from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
+from citadelle.clients.haproxy import Routing
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.pgbouncer import Database
+from citadelle.databases import slots
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
+from citadelle.observe import words
+
+# What a synchronous standby may still have to replay: less than a second of work.
+LAG_BYTES = 16 * 1024 * 1024
+# For so long after this file is touched, no reader holds back replay (docker/monitor/readers.py).
+END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
+# A checkpoint this quick leaves little to the next; under heavy writes, so many are tried.
+QUICK_SECONDS, CHECKPOINTS = 1.0, 4
+# Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
+ORDER_SECONDS = 25.0
+# What Patroni, then both load balancers, take while clients wait (docs/succession.md): with less
+# time left the order would only be half of a switchover.
+NEEDED_SECONDS = 3.0
+# Of the pause, each at its half, while a busy machine takes longer: released between two primaries,
+# clients would only get errors. Some 25 s in all.
+RENEWALS = 4
+# The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
+STANDBY_SECONDS = 120.0
+STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
+
+
+# Rows of Patroni's GET /cluster, by node.
+Members = Mapping[str, dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class SwitchoverPlan:
+    """What will happen: who hands over to whom, seen from which timeline."""
+
+    leader: str
+    target: str
+    timeline: int
+
+
+@dataclass(frozen=True)
+class Switchover:
+    """What happened; seconds. ``problem`` is what clients may have noticed, if anything."""
+
+    plan: SwitchoverPlan
+    timeline: int
+    pauses: dict[Database, float]
+    seconds: float
+    problem: str | None
+
+
+def run(
+    cluster: Cluster, steps: Steps, target: str = "", patience: Patience | None = None
+) -> Switchover:
+    """Hand over to the target, or to the synchronous standby.
+
+    Raises:
+        CitadelleError: with nothing changed when it is not safe or a transaction lasts too
+            long; with every client resumed when Patroni did not do it in time.
+    """
+    start, late = time.monotonic(), ""
+    patroni, balancers = Patroni(cluster), Routing(cluster)
+    with steps.step("Vérifications"):
+        plan = prepare(cluster, target, end_readers=True)
+    if emptied := unlogged.warning(cluster.topology, plan.leader):
+        console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
+    wait = Wait(patience or Patience(), direct=True, prepare=partial(_ready, cluster, plan))
+    with pause.paused(cluster, steps, wait=wait) as held:
+        with steps.step("Bascule par Patroni"):
+            timeline = _promote(patroni, plan, held)
+        with steps.step("HAProxy : écritures vers le nouveau primaire"):
+            _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
+            held.resume(lambda database: not database.read_only)
+        with steps.step("HAProxy : lectures vers les seuls réplicas"):
+            # A load balancer cuts the sessions of a server that it declares lost: readers come
+            # back once it has stopped counting the new primary among the replicas.
+            try:
+                _wait(held, lambda: haproxy.reads_from(balancers.routes(), plan.target))
+            except CitadelleError:
+                # Writes go on already, on the new primary: there is nothing to undo.
+                late = (
+                    "Bascule faite, mais un HAProxy envoyait encore des lectures au nouveau "
+                    "primaire : des lecteurs ont pu voir une erreur."
+                )
+            held.resume()
+    seconds = time.monotonic() - start
+    with steps.step("Un réplica synchrone suit le nouveau primaire"):
+        # Until then, nobody could succeed it without a loss.
+        alone = partial(_alone, patroni, plan.target)
+        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
+    etcd_leader.keep_apart(cluster, steps)
+    return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
+
+
+def await_preferred(cluster: Cluster, leader: str) -> None:
+    """Give a standby of the preferred datacentre the time to be synchronous again.
+
+    While it restarted, a remote one may have taken its place, and would be promoted.
+    """
+    topology, patroni = cluster.topology, Patroni(cluster)
+    near = {n for n in topology.pg if not topology.is_remote(n) and topology.priority(n)} - {leader}
+
+    def missing() -> str | None:
+        ready = any(m.name in near and m.role == "sync_standby" for m in patroni.members())
+        return None if ready or not near else "le réplica synchrone est distant"
+
+    wait_until(
+        missing, "Réplica synchrone du centre préféré", STANDBY_SECONDS, "Voir « invoke status »."
+    )
+
+
+def _alone(patroni: Patroni, leader: str) -> str | None:
+    """Return what the nodes do while none is a synchronous standby."""
+    if not (rows := patroni.state(leader, "/cluster").get("members")):
+        return f"{leader} ne répond pas"
+    if any(row["role"] == "sync_standby" for row in rows):
+        return None
+    return ", ".join(f"{row['name']} {words.state(row['state'])}" for row in rows)
+
+
+def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
+    """Return what would happen; CitadelleError with every reason why it must not."""
+    patroni = Patroni(cluster)
+    leader = patroni.require_leader()
+    seen, members, chosen = (_caught_up if end_readers else _look)(cluster, leader, target)
+    problems = cluster_problems(seen) + etcd.alarms(cluster)
+    if chosen in cluster.pg and (
+        patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(cluster.topology)
+    ):
+        problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
+    problems += target_problems(cluster.topology, members, leader, chosen)
+    if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
+        problems.append(wrong)
+    with pgbouncer.consoles(cluster) as consoles:
+        pause.found(cluster.topology, consoles)
+    if problems:
+        raise _refused(problems)
+    slots.await_copies(cluster.topology, leader, chosen)
+    return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
+
+
+def _refused(problems: Sequence[str]) -> CitadelleError:
+    return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
+
+
+def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, Any], Members, str]:
+    """Return what `_look` does, after ending the readers that hold back the target's replay."""
+    seen, members, chosen = _look(cluster, leader, target)
+    row = members.get(chosen, {})
+    if cluster_problems(seen) or row.get("role") != "sync_standby" or _near(row):
+        return seen, members, chosen
+    console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
+    engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
+    return _look(cluster, leader, target, REPLAY_SECONDS)
+
+
+def _look(
+    cluster: Cluster, leader: str, target: str, seconds: float = 0
+) -> tuple[dict[str, Any], Members, str]:
+    """Return the cluster, its members and the target, once that is near or the time is over."""
+    # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
+    # backup ends two, looks like a delay.
+    seconds = seconds or cluster.settings.patroni_loop_wait + 1
+    patroni, deadline = Patroni(cluster), time.monotonic() + seconds
+    while True:
+        seen = _cluster(patroni, leader)
+        members = {row["name"]: row for row in seen["members"]}
+        chosen = target or choose(cluster.topology, members)
+        if _near(members.get(chosen, {})) or time.monotonic() > deadline:
+            return seen, members, chosen
+        time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
+
+
+def _cluster(patroni: Patroni, leader: str) -> dict[str, Any]:
+    try:
+        found: dict[str, Any] = patroni.request(leader, "GET", "/cluster").json()
+    except (httpx.HTTPError, ValueError) as error:
+        raise CitadelleError(
+            f"{leader} ne répond plus ({error}) : voir « invoke status »."
+        ) from None
+    return found
+
+
+def choose(topology: Topology, members: Members) -> str:
+    """Return the best synchronous standby: preferred datacentre, then priority; "" if none.
+
+    Patroni may still have a node that is being removed.
+    """
+    ready = [n for n in topology.pg if members.get(n, {}).get("role") == "sync_standby"]
+    return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
+
+
+def _near(row: Mapping[str, Any]) -> bool:
+    """Tell whether a node has next to nothing to receive or to replay; "unknown" is not near."""
+    lags = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
+
+
+def cluster_problems(seen: dict[str, Any]) -> list[str]:
+    """Return what in Patroni's GET /cluster keeps it from switching over, in French."""
+    problems = []
+    if seen.get("pause"):
+        problems.append("Patroni est en pause (« patronictl resume » d'abord)")
+    if seen.get("scheduled_switchover"):
+        problems.append("une bascule est déjà programmée (« patronictl flush » d'abord)")
+    return problems
+
+
+def target_problems(topology: Topology, members: Members, leader: str, node: str) -> list[str]:
+    """Return why this node must not be the next primary, in French."""
+    if not node:
+        return ["aucun réplica synchrone : lui seul a toutes les écritures acquittées"]
+    if node not in members:
+        return [f"{node} inconnu (nœuds : {', '.join(sorted(members))})"]
+    if node == leader:
+        return [f"{node} est déjà le primaire"]
+    row = members[node]
+    tags = row.get("tags", {})
+    behind = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
+    found = {
+        f"{node} n'est pas synchrone ({words.role(row['role'])}) : des écritures acquittées "
+        "pourraient y manquer": row["role"] != "sync_standby",
+        f"{node} ne réplique pas ({words.state(row['state'])})": row["state"] != "streaming",
+        f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
+        f"{size(LAG_BYTES)})": not _near(row),
+        f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
+        or bool(tags.get("nofailover")),
+    }
+    return [problem for problem, present in found.items() if present]
+
+
+def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
+    """Have little left to write and to replay; the wait before may have been long."""
+    checkpoint(cluster.topology, (plan.leader, plan.target))
+    leader, target = plan.leader, plan.target
+    _, members, _ = _caught_up(cluster, leader, target)
+    if problems := target_problems(cluster.topology, members, leader, target):
+        raise _refused(problems)
+
+
+def checkpoint(topology: Topology, nodes: Sequence[str]) -> None:
+    """Write what is in memory now, not while clients wait; again until that is quick."""
+    for _ in range(CHECKPOINTS):
+        start = time.monotonic()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(partial(postgres.checkpoint, topology), nodes))
+        if time.monotonic() - start < QUICK_SECONDS:
+            return
+
+
+def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
+    """Order the switchover; return the new timeline once the target is out of recovery.
+
+    Raises:
+        CitadelleError: before the order when too little of the pause is left for it to end.
+    """
+    if held.left() < NEEDED_SECONDS:
+        raise CitadelleError(
+            "Les PgBouncer ont mis trop longtemps à suspendre leurs clients : rien n'a été "
+            "changé, ils continuent. Réessayez quand la machine sera moins chargée."
+        )
+    pool = ThreadPoolExecutor(1)
+    order = pool.submit(_order, patroni, plan)
+    state: dict[str, Any] = {}
+
+    def missing() -> str | None:
+        nonlocal state
+        # For /patroni, a replica without a leader opens a replication connection each time.
+        state = patroni.state(plan.target, "/primary")
+        return None if _refusal(order) else _unpromoted(plan, state)
+
+    try:
+        _wait(held, missing)
+    finally:
+        # Patroni's answer comes after clients have gone on: nobody waits for it.
+        pool.shutdown(wait=False)
+    if refusal := _refusal(order):
+        raise CitadelleError(
+            f"Patroni refuse la bascule ({refusal}) : {plan.leader} reste le primaire, les "
+            "clients continuent."
+        )
+    return int(state["timeline"])
+
+
+def _order(patroni: Patroni, plan: SwitchoverPlan) -> httpx.Response:
+    body = {"leader": plan.leader, "candidate": plan.target}
+    options = {"body": body, "auth": patroni.auth, "seconds": ORDER_SECONDS}
+    return patroni.request(plan.leader, "POST", "/switchover", **options)
+
+
+def _refusal(order: Future[httpx.Response]) -> str:
+    """Return Patroni's words as soon as it says no."""
+    if not order.done() or order.exception() or not order.result().is_error:
+        return ""
+    answer = order.result()
+    return f"{answer.status_code} {answer.text.strip()}"
+
+
+def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
+    """Return what the target still is, until it serves as the primary."""
+    # Not /primary's code alone: it is 200 as soon as the lock is held, before the promotion.
+    if state.get("role") == "primary" and int(state.get("timeline") or 0) > plan.timeline:
+        return None
+    return f"{plan.target} : {state.get('role', 'muet')} {state.get('state', '')}".strip()
+
+
+def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
+    """Wait as long as clients may be held: then they go on, whoever is the primary."""
+    advice = "Les clients continuent ; voir « invoke status » : Patroni peut avoir fini depuis."
+    for _ in range(RENEWALS):
+        with suppress(CitadelleError):
+            wait_until(missing, "Bascule", held.left() / 2, poll=haproxy.POLL_SECONDS)
+            return
+        held.renew()
+    wait_until(missing, "Bascule", held.left(), advice, poll=haproxy.POLL_SECONDS)
+
+
+def show(outcome: Switchover) -> None:
+    """Print who is the primary now and how long each pooler's clients waited."""
+    grid = progress.table("Attente des clients", "PgBouncer", "Base", "Pause (ms)")
+    for database, seconds in sorted(outcome.pauses.items(), key=lambda item: item[0].pooler):
+        grid.add_row(database.pooler, database.name, f"{1000 * seconds:.0f}")
+    console.print(grid)
+    console.print(
+        f"Primaire : {outcome.plan.leader} → {outcome.plan.target}, timeline "
+        f"{outcome.timeline}, en {decimal(outcome.seconds)} s."
+    )
+    if outcome.problem:
+        console.print(f"[red]✘[/] {outcome.problem}")

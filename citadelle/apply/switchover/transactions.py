@@ -1,0 +1,139 @@
+"""Long transactions, which a pause would wait for with every other client held behind them."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from decimal import Decimal
+
+from citadelle.apply.defaults import WAIT_SECONDS
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import duration
+from citadelle.base.progress import console, plain
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import entry
+from citadelle.observe.primary import OVERFLOWED
+
+# From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
+SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
+ANSWER_SECONDS = 10
+SHOWN = 5
+# The cluster's own sessions come by a socket, and have no address.
+LONG = f"""
+SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
+  usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
+FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
+AND xact_start < clock_timestamp() - interval '{SEEN_SECONDS} s';
+"""  # noqa: S608  # a constant
+# By its start too: the session may have gone on to another client's transaction.
+TERMINATE = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE (pid, extract(epoch FROM xact_start)) IN ({});
+"""
+
+
+@dataclass(frozen=True)
+class Patience:
+    """How long they are waited for, in seconds, and after how long they are ended, if ever."""
+
+    wait: float = WAIT_SECONDS
+    terminate_after: float | None = None
+
+
+@dataclass(frozen=True)
+class Transaction:
+    """One of them; ``pool`` is its database's name at the poolers, empty for a direct session."""
+
+    node: str
+    pid: int
+    start: str
+    database: str
+    role: str
+    seconds: float
+    pool: str
+
+    def __str__(self) -> str:
+        way = "par le pooler" if self.pool else "directe"
+        return (
+            f"base {self.database}, rôle {self.role}, depuis {duration(self.seconds)} "
+            f"({way}, {self.node}, pid {self.pid})"
+        )
+
+
+def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], list[Transaction]]:
+    """Return what finds those of pooled readers, the oldest first.
+
+    With ``writers``, those of all pooled clients; with ``direct``, of the primary's other sessions.
+    """
+    leader = Patroni(cluster).leader()
+    nodes = [node for node in cluster.pg if writers or node != leader]
+    poolers = {str(address) for address in cluster.topology.pooler_addresses()}
+
+    def on(node: str) -> Iterator[Transaction]:
+        try:
+            said = postgres.run_sql(cluster.topology, node, LONG, seconds=ANSWER_SECONDS)
+        except CitadelleError:
+            if node == leader:
+                raise
+            return  # a replica that is down has no reader
+        for pid, start, database, role, seconds, address in json.loads(said):
+            pool = entry(database, "" if node == leader else "_ro") if address in poolers else ""
+            if pool or (direct and node == leader and seconds > LONG_SECONDS):
+                yield Transaction(node, pid, start, database, role, seconds, pool)
+
+    def find() -> list[Transaction]:
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            found = [one for some in pool.map(lambda node: [*on(node)], nodes) for one in some]
+        return sorted(found, key=lambda one: -one.seconds)
+
+    return find
+
+
+def await_overflowed(cluster: Cluster, node: str, patience: Patience) -> None:
+    """Wait for the transactions that would keep a restarted replica closed, or end them.
+
+    Raises:
+        CitadelleError: naming those that are left when patience ends.
+    """
+    leader = Patroni(cluster).require_leader()
+
+    def find() -> dict[tuple[int, str], Transaction]:
+        rows = json.loads(postgres.run_sql(cluster.topology, leader, OVERFLOWED))
+        return {(p, at): Transaction(leader, p, at, db, role, s, "") for p, at, db, role, s in rows}
+
+    if not (first := find()):
+        return
+    named = "\n".join(
+        f"    base {one.database}, rôle {one.role}, depuis {duration(one.seconds)} (pid {one.pid})"
+        for one in [*first.values()][:SHOWN]
+    )
+    why = f"Redémarré, {node} resterait fermé jusqu'à leur fin (plus de 64 savepoints) :\n{named}"
+    console.print(f"  Transactions attendues. {plain(why)}")
+    delay = patience.wait if patience.terminate_after is None else patience.terminate_after
+    deadline = time.monotonic() + delay
+    while (left := find().keys() & first) and time.monotonic() < deadline:
+        time.sleep(SEEN_SECONDS)  # until they end; a failed look must not end the wait early
+    if left and patience.terminate_after is None:
+        advice = "Relancez après, ou voyez --wait et --terminate-after."
+        raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}")
+    terminate(cluster, (first[key] for key in left))
+
+
+def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
+    """End their sessions; what they had not committed is rolled back."""
+    by_node: dict[str, list[str]] = {}
+    for one in found:
+        by_node.setdefault(one.node, []).append(f"({one.pid:d}, {Decimal(one.start)})")
+    for node, rows in by_node.items():
+        postgres.run_sql(cluster.topology, node, TERMINATE.format(", ".join(rows)))
+
+
+def listed(found: Sequence[Transaction]) -> str:
+    """Return the oldest, one a line."""
+    more = [f"… et {len(found) - SHOWN} de plus"] if len(found) > SHOWN else []
+    return "\n".join(f"    {one}" for one in (*found[:SHOWN], *more))

@@ -1,0 +1,120 @@
+"""What stops a cluster or takes it away, and touches nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.clients import engine, keeper
+from citadelle.clients.confined import owned
+from citadelle.clients.disk_volumes import Store
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.machine import HERE, Machine
+from citadelle.observe.operations import dr_state
+
+
+class NetworksLeftError(CitadelleError):
+    """Containers and volumes are gone; the engine keeps a network until it restarts."""
+
+
+def down(cluster: Cluster) -> None:
+    """Stop and remove containers and networks; the volumes stay, out of a prune's reach.
+
+    They are found by their labels, not by Compose's file: any release may have made them.
+
+    Raises:
+        CitadelleError: during a takeover: containers made anew would restart the lost site.
+    """
+    dr_state.refuse(cluster.home, "Arrêter")
+    present = services(cluster)
+    # Delay lines (`invoke wan`) are not compose's: they would outlive the networks that they slow.
+    engine.containers.remove(*owned(cluster, "container", line=None))
+    # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
+    postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
+    for names in filter(None, (postgres, *_batches(present))):
+        engine.containers.stop(*names)
+    keeper.hold_everywhere(cluster, stopping=True)
+    engine.containers.remove(*present)
+    networks = owned(cluster, "network")
+    # One that another container has joined stays, as with `docker compose down`.
+    if unused := [name for name in networks if not engine.networks.get(name).members]:
+        with suppress(CitadelleError):  # `up` uses it again
+            engine.networks.remove(*unused)
+
+
+def release_address(names: Iterable[str]) -> None:
+    """Stop the keepalived among some containers: killed, it leaves its rules on the machine."""
+    if found := [name for name in names if name.endswith("-vip")]:
+        with suppress(CitadelleError):  # removing it says what is wrong
+            engine.containers.stop(*found)
+
+
+def _batches(names: Sequence[str]) -> list[list[str]]:
+    """Return the containers that may end together; those that hold a pod's network come last.
+
+    These end one by one: when several leave a network at once, the engine may miscount its
+    endpoints, and then refuses to remove it until it restarts (moby#42119).
+    """
+    pods = [name for name in names if name.endswith("-net")]
+    return [[name for name in names if name not in pods], *([name] for name in pods)]
+
+
+def services(cluster: Cluster) -> list[str]:
+    """Return the cluster's long-lived containers: no restored copy, no operator's command."""
+    return [one.name for one in engine.containers.find(*owned(cluster, "container")) if one.lasting]
+
+
+def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:
+    """Remove everything that carries both labels, and nothing else; return what was removed.
+
+    Raises:
+        CitadelleError: naming what could not be removed; everything else is gone by then.
+    """
+    removed, left, kinds_left = [], [], set()
+    for kind in ("container", "network", "volume"):
+        if kind == "volume":
+            _release(cluster, ca, machines)
+        known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
+        release_address(known if kind == "container" else ())
+        for batch in filter(None, _batches(known) if kind == "container" else [known]):
+            with suppress(CitadelleError):
+                engine.remove(kind, *batch)
+        # Then, one by one, what is left, to say why.
+        left_over = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
+        removed += [f"{kind} {name}" for name in known if name not in left_over]
+        for name in left_over:
+            try:
+                engine.remove(kind, name)
+            except CitadelleError as error:
+                left.append(f"{name} ({str(error).splitlines()[-1]})")
+                kinds_left.add(kind)
+            else:
+                removed.append(f"{kind} {name}")
+    if left:
+        raise (NetworksLeftError if kinds_left == {"network"} else CitadelleError)(
+            f"{quantity(len(removed), 'objet supprimé')} ; restent : {', '.join(left)}.\n"
+            "Docker garde parfois l'attache d'un conteneur disparu : redémarrez le moteur, puis "
+            "relancez « invoke destroy »."
+        )
+    return removed
+
+
+def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
+    """Let the volumes go, and delete the files that the engine would leave on dedicated disks."""
+    for machine in machines:
+        if keepers := keeper.found(cluster, ca, [machine]):
+            with suppress(CitadelleError):  # the volumes that stay are named afterwards
+                engine.containers.remove(*keepers)
+        store = Store(cluster, ca, machine)
+        for volume, place in store.places().items():
+            if place and not store.users(volume):
+                store.erase(volume, place)
+
+
+def remove_images(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:
+    """Remove the images that carry both labels; return their names."""
+    found = engine.names("image", machines=machines, cluster=cluster, ca=ca)
+    engine.images.remove(*found)
+    return found

@@ -1,0 +1,44 @@
+"""Every control, by area, in the order of the report."""
+
+from __future__ import annotations
+
+from citadelle.audit.control import Control
+from citadelle.audit.controls import (
+    balancers,
+    bounds,
+    certificates,
+    containers,
+    dcs,
+    hba,
+    limits,
+    parameters,
+    patroni,
+    people,
+    poolers,
+    replication,
+    roles,
+    saved,
+    secrets,
+    tls,
+    trail,
+    vip,
+)
+
+AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
+    ("TLS et ports", tls.CONTROLS),
+    ("Certificats", certificates.CONTROLS),
+    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.DIRECTORY, people.LIMITS)),
+    ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.CONTROLS),
+    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, people.ADMINISTRATION)),
+    ("PostgreSQL : trace d'audit", trail.CONTROLS),
+    ("Réplication", replication.CONTROLS),
+    ("Sauvegardes", saved.CONTROLS),
+    ("Patroni", patroni.CONTROLS),
+    ("etcd", dcs.CONTROLS),
+    ("HAProxy et passerelles", balancers.CONTROLS),
+    ("PgBouncer", poolers.CONTROLS),
+    ("Conteneurs", containers.CONTROLS + vip.CONTROLS),
+    ("Secrets", secrets.CONTROLS),
+    ("Limites connues", limits.CONTROLS),
+)
+CONTROLS = tuple(control for _, controls in AREAS for control in controls)

@@ -1,0 +1,162 @@
+"""The certificates on the operator's disk: keys, dates, planes and serials."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.reads import judged, once
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.pki import checks, foreign, policy
+from citadelle.pki.checks import Disk
+from citadelle.pki.site import anchors, judgment
+from citadelle.pki.site.folder import ANCHORS, SERVED, folders
+from citadelle.pki.store import AUTHORITY, Stored, certificates
+
+PRIVATE_FILE, PRIVATE_DIRECTORY = 0o600, 0o700
+CHECK = "invoke certs.check"
+LIST = "invoke certs.list"
+
+
+@once
+def _disk(cluster: Cluster) -> Disk:
+    return checks.read(cluster)
+
+
+def _certificates(cluster: Cluster) -> list[tuple[Stored, x509.Certificate]]:
+    return [(s, s.certificate) for s in _disk(cluster).all if s.certificate]
+
+
+def _sound(cluster: Cluster) -> Finding:
+    """Chains, names, usages and dates: the very judgment that ``invoke up`` obeys."""
+    found = checks.judge(_disk(cluster), 0, 0)
+    good = f"{len(_certificates(cluster))} certificats : chaîne, noms, usages et dates conformes"
+    return judged(map(str, found), good, CHECK)
+
+
+def _algorithms(cluster: Cluster) -> Finding:
+    def faults() -> Iterator[str]:
+        for stored, certificate in _certificates(cluster):
+            key = certificate.public_key()
+            curve = key.curve if isinstance(key, ec.EllipticCurvePublicKey) else None
+            if not isinstance(curve, policy.CURVE):
+                yield f"{stored.base}.crt : clé autre que P-256"
+            if not isinstance(certificate.signature_hash_algorithm, hashes.SHA256):
+                yield f"{stored.base}.crt : signature autre que SHA-256"
+
+    good = f"{len(_certificates(cluster))} certificats : clés P-256, signatures ECDSA et SHA-256"
+    return judged(faults(), good, _openssl(cluster))
+
+
+def _openssl(cluster: Cluster) -> str:
+    folder = cluster.home.pki.relative_to(cluster.home.path)
+    return f"openssl x509 -noout -text -in {folder}/server/pg1.crt"
+
+
+def _short(cluster: Cluster) -> Finding:
+    most = cluster.settings.cert_days
+    now = datetime.now(UTC)
+    leaves = [(s, c) for s, c in _certificates(cluster) if s.name != AUTHORITY]
+
+    def faults() -> Iterator[str]:
+        for stored, certificate in leaves:
+            life = certificate.not_valid_after_utc - certificate.not_valid_before_utc
+            if (life - policy.CLOCK_SKEW).days > most:
+                yield f"{stored.base}.crt : {life.days} jours"
+
+    ends = [(certificate.not_valid_after_utc - now).days for _, certificate in leaves]
+    good = f"{len(leaves)} certificats d'au plus {most} jours ; il en reste {min(ends, default=0)}"
+    return judged(faults(), good, LIST)
+
+
+def _private_keys(cluster: Cluster) -> Finding:
+    pki = cluster.home.pki
+
+    def faults() -> Iterator[str]:
+        site = (one.path for one in folders(cluster.home))
+        for folder in (pki, *(pki / plane for plane in PLANES), *site):
+            if stat.S_IMODE(folder.stat().st_mode) != PRIVATE_DIRECTORY:
+                yield f"{folder.relative_to(cluster.home.path)} : répertoire ouvert"
+        for key in pki.glob("*/*.key"):
+            if stat.S_IMODE(key.stat().st_mode) != PRIVATE_FILE:
+                yield f"{key.relative_to(cluster.home.path)} : clé ouverte"
+
+    where = pki.relative_to(cluster.home.path)
+    good = f"{len(list(pki.glob('*/*.key')))} clés en mode 600, répertoires en 700"
+    return judged(faults(), good, f"find {where} -name '*.key' -printf '%m %p\\n'")
+
+
+def _planes(cluster: Cluster) -> Finding:
+    stored_authorities = _disk(cluster).authorities.items()
+    authorities = {plane: s.certificate for plane, s in stored_authorities if s.certificate}
+
+    def faults() -> Iterator[str]:
+        keys = {authority.fingerprint(hashes.SHA256()) for authority in authorities.values()}
+        if len(keys) != len(PLANES):
+            yield f"{len(keys)} autorités distinctes pour {len(PLANES)} usages"
+        for stored, certificate in _certificates(cluster):
+            for plane, authority in authorities.items():
+                foreign = plane != stored.plane
+                if foreign and policy.is_issued_by(certificate, authority):
+                    yield f"{stored.base}.crt : signé par l'autorité « {plane} »"
+
+    good = f"{len(PLANES)} autorités, aucune ne signe pour un autre usage"
+    return judged(faults(), good, LIST)
+
+
+def _serials(cluster: Cluster) -> Finding:
+    found: dict[int, str] = {}
+    faults = []
+    for plane in PLANES:
+        for name, certificate in certificates(cluster.home, plane):
+            other = found.setdefault(certificate.serial_number, f"{plane}/{name}")
+            if other != f"{plane}/{name}":
+                faults.append(f"{plane}/{name} : même numéro de série que {other}")
+    good = f"{len(found)} numéros de série, tous différents, toutes autorités confondues"
+    return judged(faults, good, LIST)
+
+
+def _no_login(cluster: Cluster) -> Finding:
+    """Etcd takes a client's CN for a user without a password (etcd 3.5, AuthInfoFromTLS)."""
+    faults = [
+        f"dcs-client/{name} : sujet {policy.subject(certificate)}"
+        for name, certificate in certificates(cluster.home, "dcs-client")
+        if name != AUTHORITY and certificate.subject.rdns
+    ]
+    return judged(faults, "autorité dcs-client : aucun certificat ne porte de CN", LIST)
+
+
+def _site(cluster: Cluster) -> Finding:
+    """What the site signed is sound, and components trust nothing else that it signs."""
+    home = cluster.home
+    faults = [*map(str, judgment.problems(cluster, 0))]
+    faults += foreign.among(home, [(plane, AUTHORITY) for plane in ("server", "admin")]).values()
+    signers = set()
+    for one in folders(home):
+        trusted, signed = one.read(ANCHORS), one.signed(one.read(SERVED))
+        signers |= {f"{one.plane} sous « {policy.subject(c[-1])} »" for c in signed.values()}
+        faults += [
+            f"{one.plane} : « {policy.subject(extra)} » reconnu sans servir (« invoke up »)"
+            for extra in {*trusted} - {*anchors.needed(one, signed, trusted)}
+        ]
+    good = f"{', '.join(sorted(signers))} : chaînes vérifiées, racine inconnue des composants"
+    return judged(faults, good if signers else "aucune : Citadelle signe tout", CHECK)
+
+
+CONTROLS = (
+    Control("CE-01", "Certificats conformes à l'inventaire", (), _sound),
+    Control("CE-02", "Clés P-256 et SHA-256", (), _algorithms),
+    Control("CE-03", "Certificats de courte durée", (), _short),
+    Control("CE-04", "Clés privées illisibles aux autres comptes", (), _private_keys),
+    Control("CE-05", "Une autorité par usage", (), _planes),
+    Control("CE-06", "Numéros de série uniques", ("RFC 5280, 4.1.2.2",), _serials),
+    Control("CE-07", "Aucun certificat ne vaut connexion à etcd", (), _no_login),
+    Control("CE-08", "L'autorité du site ne vaut que pour les entrées", (), _site),
+)

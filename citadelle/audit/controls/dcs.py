@@ -1,0 +1,150 @@
+"""etcd: who may speak to it, as whom, and what each may touch."""
+
+from __future__ import annotations
+
+import base64
+import functools
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import versions
+from citadelle.audit.reads import everywhere, inside_command, judged, once
+from citadelle.clients import etcd, https
+from citadelle.clients.etcd import Etcd, EtcdError
+from citadelle.clients.etcd_users import PATRONI_ROLE
+from citadelle.deploy.images import ETCD_MINIMUM
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.credentials import PATRONI_USER
+
+MANUAL = "Manuel etcd 3.5, Role-based access control"
+
+# Patroni keeps one a node, and leaves one behind at each restart until it expires.
+LEASES = 50
+
+
+@once
+def _session(cluster: Cluster, user: str) -> Etcd:
+    s = cluster.settings
+    secret = s.etcd_root_password if user == "root" else s.etcd_patroni_password
+    found = Etcd(cluster)
+    found.login(user, secret.reveal())
+    return found
+
+
+def value(cluster: Cluster, name: str) -> Any:  # noqa: ANN401  # JSON
+    """Return one of the cluster's own keys, as it lies in etcd."""
+    key = etcd.key_of(etcd.prefix(cluster.topology) + name)
+    [found] = _session(cluster, "root").call("/kv/range", key)["kvs"]
+    return json.loads(base64.b64decode(found["value"]))
+
+
+def _command(arguments: str, user: str = "root") -> str:
+    """The operator's own tool gives the password to etcdctl, outside of its command line."""
+    return f'invoke etcdctl --user {user} --arguments "{arguments}"'
+
+
+def _refused(call: functools.partial[dict[str, Any]]) -> str:
+    """Return etcd's own reason, empty when it answers."""
+    try:
+        call()
+    except EtcdError as error:
+        return str(error)
+    return ""
+
+
+def _authentication(cluster: Cluster) -> Finding:
+    stranger = Etcd(cluster)
+    body = etcd.range_of(etcd.prefix(cluster.topology))
+    said = _refused(functools.partial(stranger.call, "/kv/range", body))
+    faults = [] if "user name is empty" in said else [f"lecture sans mot de passe : {said or 'OK'}"]
+    good = f"lecture avec un certificat, sans mot de passe : refus (« {said} »)"
+    return judged(faults, good, _command("auth status"))
+
+
+def _users(cluster: Cluster) -> Finding:
+    call = _session(cluster, "root").call
+    wanted = {"root": ["root"], PATRONI_USER: [PATRONI_ROLE]}
+    names = call("/auth/user/list", {}).get("users", [])
+    found = {name: call("/auth/user/get", {"name": name}).get("roles", []) for name in names}
+    faults = [f"utilisateurs et rôles : {found}"] if found != wanted else []
+    good = "deux utilisateurs, root et patroni, un rôle chacun"
+    return judged(faults, good, _command("user list"))
+
+
+def _role(cluster: Cluster) -> Finding:
+    prefix = etcd.prefix(cluster.topology)
+    granted = _session(cluster, "root").call("/auth/role/get", {"role": PATRONI_ROLE}).get("perm")
+    wanted = [etcd.range_of(prefix) | {"permType": "READWRITE"}]
+    faults = [f"droits du rôle {PATRONI_ROLE} : {granted}"] if granted != wanted else []
+    good = f"une seule plage, lecture et écriture : {prefix} (barre finale comprise)"
+    return judged(faults, good, _command(f"role get {PATRONI_ROLE}"))
+
+
+def _outside(cluster: Cluster) -> Finding:
+    call = _session(cluster, PATRONI_USER).call
+    scope = cluster.name
+    places: dict[str, dict[str, object]] = {
+        f"/service/{scope}2/": etcd.range_of(f"/service/{scope}2/"),
+        "toutes les clés": {"key": "AA==", "range_end": "AA=="},
+    }
+    tries = {name: ("/kv/range", body) for name, body in places.items()}
+    tries["liste des utilisateurs"] = ("/auth/user/list", {})
+
+    def faults() -> Iterator[str]:
+        for name, (path, body) in tries.items():
+            said = _refused(functools.partial(call, path, body))
+            if "permission denied" not in said:
+                yield f"{PATRONI_USER} lit {name} : {said or 'accordé'}"
+
+    good = f"{', '.join(tries)} : « permission denied »"
+    return judged(faults(), good, _command("get --prefix / --keys-only", PATRONI_USER))
+
+
+def _profiler(cluster: Cluster) -> Finding:
+    tls = https.context(cluster.home, "dcs-client")
+    port = cluster.settings.etcd_client_port
+
+    def faults(node: str) -> Iterator[str]:
+        address = cluster.topology.inside(node, "dcs")
+        answer = https.request(tls, "GET", address, port, "/debug/pprof/", server_name=node)
+        if answer.status_code != 404:  # noqa: PLR2004  # HTTP
+            yield f"/debug/pprof/ : {answer.status_code}"
+
+    folder = (cluster.home.pki / "dcs-client").relative_to(cluster.home.path)
+    first = cluster.etcd[0]
+    command = (
+        f"curl --resolve {first}:{port}:{cluster.topology.address(first, 'dcs')} "
+        f"--cacert {folder}/ca.crt --cert {folder}/operator.crt --key {folder}/operator.key "
+        f"https://{first}:{port}/debug/pprof/"
+    )
+    return judged(everywhere(cluster.etcd, faults), "/debug/pprof/ : 404", command)
+
+
+def _minimum(cluster: Cluster) -> Finding:
+    """The index that etcd comes from is not dated: only its version shows an old state replayed."""
+    found = versions.said(cluster, "etcd")
+    least = versions.numbers(ETCD_MINIMUM)
+    faults = [f"{name} : {text}" for name, text in found.items() if versions.numbers(text) < least]
+    command = inside_command(cluster, cluster.etcd[0], "etcd", "--version")
+    return judged(faults, f"au moins {ETCD_MINIMUM}", command)
+
+
+def _leases(cluster: Cluster) -> Finding:
+    """LeaseGrant asks no password (etcd 3.5): who has a client's certificate fills the members."""
+    count = len(_session(cluster, "root").call("/lease/leases", {}).get("leases", []))
+    faults = [f"{count} baux : quelqu'un en crée sans fin"] if count > LEASES else []
+    good = f"{count} baux (quelques-uns par nœud PostgreSQL ; au plus {LEASES})"
+    return judged(faults, good, _command("lease list"))
+
+
+CONTROLS = (
+    Control("ET-01", "Un certificat seul ne donne rien", (MANUAL,), _authentication),
+    Control("ET-02", "Deux utilisateurs, un rôle chacun", (MANUAL,), _users),
+    Control("ET-03", "Le rôle de Patroni se limite à son préfixe", (MANUAL,), _role),
+    Control("ET-04", "Patroni ne lit ni n'administre rien d'autre", (MANUAL,), _outside),
+    Control("ET-05", "Pas de profileur", (), _profiler),
+    Control("ET-06", "Pas d'etcd plus ancien que celui du projet", (), _minimum),
+    Control("ET-07", "Pas plus de baux que Patroni n'en demande", (), _leases),
+)

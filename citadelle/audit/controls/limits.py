@@ -1,0 +1,176 @@
+"""What this cluster is known not to do (docs/securite.md), looked at like everything else.
+
+Each of these fails today and stands in config/audit/ecarts.yml with its reason; the day when it
+passes, the deviation is stale and the audit says so.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import encryption, versions
+from citadelle.audit.controls.patroni import curl
+from citadelle.audit.controls.poolers import WRONG_PASSWORD, login_command, refused, wrong_password
+from citadelle.audit.reads import (
+    answer,
+    everywhere,
+    inside,
+    inside_command,
+    judged,
+    leader,
+    parameters,
+    parameters_command,
+)
+from citadelle.base.errors import CitadelleError
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.certificate_specs import PLANES
+
+CIS = "CIS PostgreSQL 17 v1.1.0, "
+# Reads of keys beside a granted one, and a flood of slow handshakes (GHSA-xg4h-6gfc-h4m8,
+# GHSA-6vch-q96h-7gc3).
+ETCD_FIXED = (3, 5, 33)
+LOG = "/var/log/citadelle"
+
+
+def _collector(cluster: Cluster) -> Finding:
+    """The keeper of each log notes every ten seconds that all has arrived."""
+    argv = ("find", LOG, "-name", "sent", "-mmin", "-1")
+
+    def faults(node: str) -> Iterator[str]:
+        if not inside(cluster, node, *argv).strip():
+            yield "le collecteur ne reçoit pas son journal (« invoke logs »)"
+
+    command = inside_command(cluster, cluster.pg[0], *argv)
+    if not cluster.topology.settings.syslog_address:
+        return judged(
+            ["SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"], "", command
+        )
+    return judged(everywhere(cluster.pg, faults), "journaux reçus par le collecteur", command)
+
+
+def _watchdog(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        if "watchdog" not in inside(cluster, node, "ls", "/dev").split():
+            yield "pas de /dev/watchdog"
+
+    command = inside_command(cluster, cluster.pg[0], "ls", "/dev")
+    return judged(everywhere(cluster.pg, faults), "chien de garde présent", command)
+
+
+def _strict(cluster: Cluster) -> Finding:
+    node = leader(cluster)
+    strict = answer(cluster, node, "/config").get("synchronous_mode_strict")
+    faults = [] if strict else ["sans réplica sain, le primaire acquitte seul"]
+    return judged(faults, "synchronous_mode_strict actif", curl(cluster, node, "/config"))
+
+
+def _etcd_version(cluster: Cluster) -> Finding:
+    wanted = ".".join(map(str, ETCD_FIXED))
+    found = versions.said(cluster, "etcd")
+    faults = [f"{n} : {t} (attendu : {wanted})" for n, t in found.items() if _old(t)]
+    command = inside_command(cluster, cluster.etcd[0], "dpkg-query", "--show", "etcd-server")
+    return judged(faults, f"etcd, au moins {wanted}", command)
+
+
+def _old(text: str) -> bool:
+    return versions.numbers(text) < ETCD_FIXED
+
+
+def _tokens(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        words = inside(cluster, node, "grep", "^auth-token:", "/etc/citadelle/etcd.yml").split()
+        if not words[-1].startswith("jwt"):
+            yield f"jetons « {words[-1]} » : opaques, en mémoire, non signés"
+
+    argv = ("grep", "^auth-token:", "/etc/citadelle/etcd.yml")
+    return judged(
+        everywhere(cluster.etcd, faults),
+        "jetons signés",
+        inside_command(cluster, cluster.etcd[0], *argv),
+    )
+
+
+def _majority(cluster: Cluster) -> Finding:
+    count = Counter(cluster.topology.datacenter(node) for node in cluster.etcd)
+    half = len(cluster.etcd) // 2
+    faults = [
+        f"{dc} porte {n} membres sur {len(cluster.etcd)}" for dc, n in count.items() if n > half
+    ]
+    return judged(faults, "aucun centre ne porte la majorité", "invoke status")
+
+
+def _revocation(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        found = parameters(cluster, node)
+        if not (found["ssl_crl_file"] or found["ssl_crl_dir"]):
+            yield "ssl_crl_file et ssl_crl_dir vides : aucune liste de révocation"
+
+    command = parameters_command(cluster, ("ssl_crl_file", "ssl_crl_dir"))
+    return judged(everywhere(cluster.pg, faults), "listes de révocation lues", command)
+
+
+def _passphrases(cluster: Cluster) -> Finding:
+    bare = [plane for plane in PLANES if _opens((cluster.home.pki / plane / "ca.key").read_bytes())]
+    faults = [f"clés d'autorité sans phrase de passe : {', '.join(bare)}"] if bare else []
+    folder = cluster.home.pki.relative_to(cluster.home.path)
+    return judged(faults, "clés d'autorité chiffrées", f"head -1 {folder}/server/ca.key")
+
+
+def _opens(key: bytes) -> bool:
+    try:
+        load_pem_private_key(key, password=None)
+    except (TypeError, ValueError, UnsupportedAlgorithm):  # encrypted, or no key at all
+        return False
+    return True
+
+
+def _names(cluster: Cluster) -> Finding:
+    """Two refused logins to each pooler: a name that does not exist, a password that is wrong.
+
+    The deviation accepts that they differ, nothing more: when either is let in, or does not
+    answer, there is nothing to compare.
+    """
+
+    def faults(node: str) -> Iterator[str]:
+        unknown = refused(cluster, node, user="audit-inconnu")
+        wrong = wrong_password(cluster, node)
+        if not unknown or WRONG_PASSWORD not in wrong:
+            said = f"nom inconnu : {unknown or 'entré'} ; mot de passe faux : {wrong or 'entré'}"
+            raise CitadelleError(f"{node} : pas deux refus à comparer ({said})")
+        if unknown != wrong:
+            yield f"nom inconnu : « {unknown} » ; mot de passe faux : « {wrong} »"
+
+    command = login_command(cluster, "user=inconnu sslmode=require")
+    return judged(everywhere(cluster.pgbouncer, faults), "deux refus au même texte", command)
+
+
+def _channel_binding(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        said = refused(cluster, node, channel_binding="require")
+        if said:
+            yield said
+
+    command = login_command(cluster, "sslmode=require channel_binding=require")
+    return judged(
+        everywhere(cluster.pgbouncer, faults), "channel_binding offert aux clients", command
+    )
+
+
+CONTROLS = (
+    Control("LI-04", "Données chiffrées au repos", (), encryption.at_rest),
+    Control("LI-05", "Chien de garde", ("Manuel Patroni, Watchdog support",), _watchdog),
+    Control("LI-07", "etcd sans faille connue", (), _etcd_version),
+    Control("LI-08", "Jetons d'etcd signés", (), _tokens),
+    Control("LI-09", "Aucun centre ne porte la majorité d'etcd", (), _majority),
+    Control("LI-10", "Certificats révocables", (), _revocation),
+    Control("LI-11", "Clés d'autorité protégées par phrase de passe", (), _passphrases),
+    Control("LI-12", "Un nom de compte ne se devine pas", (), _names),
+    Control("LI-13", "Mot de passe lié au canal TLS par PgBouncer", (), _channel_binding),
+    Control("LI-14", "Jamais d'acquittement sans réplica", (), _strict),
+    Control("LI-15", "Journaux envoyés hors de la machine", (), _collector),
+)

@@ -1,0 +1,281 @@
+"""PostgreSQL's effective settings, its files and its version, on every node."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator, Mapping
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import versions
+from citadelle.audit.reads import (
+    everywhere,
+    inside,
+    inside_command,
+    judged,
+    parameters,
+    parameters_command,
+    sql,
+    sql_command,
+)
+from citadelle.model.cluster import Cluster
+from citadelle.model.network import client_tls
+from citadelle.model.topology.roles import UID, Role
+from citadelle.observe.operations import upgrade_state
+
+Check = Callable[[Cluster], Finding]
+CIS = "CIS PostgreSQL 17 v1.1.0, "
+KEYS = "/etc/citadelle/tls"
+# PostgreSQL's own default (RFC 7677 recommends no fewer).
+SCRAM_ITERATIONS = 4096
+
+TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3", "ssl_ciphers": client_tls.CIPHERS}
+FILES = {
+    "ssl_cert_file": f"{KEYS}/pg-server.crt",
+    "ssl_key_file": f"{KEYS}/pg-server.key",
+    "ssl_ca_file": f"{KEYS}/ca-pg-client.crt",
+    "hba_file": "/etc/citadelle/pg_hba.conf",
+    "ident_file": "/etc/citadelle/pg_ident.conf",
+}
+# No command, no library that somebody could have PostgreSQL run.
+COMMANDS = {
+    "archive_library": "",
+    "archive_cleanup_command": "",
+    "restore_command": "/usr/local/lib/citadelle/monitor/fetch-wal %f %p || exit 1",
+    "recovery_end_command": "",
+    "ssl_passphrase_command": "",
+    "shared_preload_libraries": "pg_stat_statements,pgaudit,announce",
+    "session_preload_libraries": "",
+    "local_preload_libraries": "",
+    "dynamic_library_path": "$libdir",
+}
+CONNECTIONS = {"log_connections": "on", "log_disconnections": "on"}
+# One JSON object a line, with who, from where, when, and which code wrote it.
+LINES = {
+    "logging_collector": "on",
+    "log_destination": "jsonlog",
+    "log_directory": "/var/log/citadelle",
+    "log_error_verbosity": "verbose",
+}
+QUIET = {
+    "log_statement": "none",
+    "log_min_error_statement": "panic",
+    "debug_print_parse": "off",
+    "debug_print_rewritten": "off",
+    "debug_print_plan": "off",
+    "log_hostname": "off",
+    "log_timezone": "UTC",
+}
+# What writes statements or their values to the log, and the value that does not.
+TEXTS = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
+DURABILITY = {
+    "fsync": "on",
+    "full_page_writes": "on",
+    "synchronous_commit": "on",
+    "data_checksums": "on",
+    "zero_damaged_pages": "off",
+    "ignore_checksum_failure": "off",
+}
+# Orders whose text may hold a secret; each node has statistics of its own.
+REMEMBERED = """
+SELECT DISTINCT upper(substring(query, '(?i)(?:create|alter)\\s+(?:role|user|subscription)'))
+FROM public.pg_stat_statements
+WHERE query ~* '^\\s*(create|alter)\\s+(role|user|subscription)';
+"""
+
+
+def _set(wanted: Mapping[str, str]) -> Check:
+    """Return a check that every node runs with these values."""
+
+    def check(cluster: Cluster) -> Finding:
+        def faults(node: str) -> Iterator[str]:
+            for name, value in wanted.items():
+                found = parameters(cluster, node).get(name, "absent")
+                if found != value:
+                    yield f"{name} = « {found} » (attendu : « {value} »)"
+
+        good = ", ".join(f"{name} = « {value} »" for name, value in wanted.items())
+        return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, wanted))
+
+    return check
+
+
+def _tls(cluster: Cluster) -> Finding:
+    minimum = f"TLSv{cluster.settings.client_tls_min}"
+    return _set(TLS | {"ssl_min_protocol_version": minimum})(cluster)
+
+
+def _commands(cluster: Cluster) -> Finding:
+    """PG_EXTENSIONS may name packages that are loaded at the start."""
+    libraries = ",".join((COMMANDS["shared_preload_libraries"], *cluster.settings.preloaded))
+    return _set(COMMANDS | {"shared_preload_libraries": libraries})(cluster)
+
+
+def _quiet(cluster: Cluster) -> Finding:
+    """Statements reach the log only where PG_SETTINGS says so, and the report then does too."""
+    chosen = dict(cluster.settings.pg_settings)
+    found = _set(QUIET | {n: v for n, v in TEXTS.items() if n not in chosen})(cluster)
+    if told := [f"{n} = {chosen[n]}" for n, v in TEXTS.items() if chosen.get(n, v) != v]:
+        choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(told)}"
+        return dataclasses.replace(found, seen=f"{choice}\n{found.seen}")
+    return found
+
+
+def _key_files(cluster: Cluster) -> Finding:
+    owner = str(UID[Role.PG])
+    argv = ("find", KEYS, "-name", "*.key", "-printf", "%m %U %p\\n")
+
+    def faults(node: str) -> Iterator[str]:
+        files = inside(cluster, node, *argv).splitlines()
+        if not files:
+            yield "aucune clé trouvée"
+        for row in files:
+            if not row.startswith(f"400 {owner} "):
+                yield f"{row} (attendu : 400 {owner})"
+        if parameters(cluster, node)["data_directory"].startswith(KEYS):
+            yield "clés dans le répertoire des données"
+
+    good = "toutes les clés : mode 400, compte postgres, hors du répertoire des données"
+    return judged(
+        everywhere(cluster.pg, faults), good, inside_command(cluster, cluster.pg[0], *argv)
+    )
+
+
+def _scram(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        found = parameters(cluster, node)
+        if found["password_encryption"] != "scram-sha-256":  # noqa: S105  # a method, not a secret
+            yield f"password_encryption = {found['password_encryption']}"
+        if int(found["scram_iterations"]) < SCRAM_ITERATIONS:
+            yield f"scram_iterations = {found['scram_iterations']}"
+
+    names = ("password_encryption", "scram_iterations")
+    good = f"scram-sha-256, au moins {SCRAM_ITERATIONS} tours"
+    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+
+
+def _listening(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        found = parameters(cluster, node)
+        wanted = f"127.0.0.1,{cluster.topology.address(node, 'pg')}"
+        if found["listen_addresses"] != wanted:
+            yield f"écoute sur {found['listen_addresses']} (attendu : {wanted})"
+        if found["unix_socket_permissions"] != "0700":
+            yield f"socket en mode {found['unix_socket_permissions']}"
+
+    names = ("listen_addresses", "unix_socket_permissions")
+    good = "boucle locale et adresse du pod ; socket en mode 0700"
+    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+
+
+def _pinned(cluster: Cluster) -> Finding:
+    query = (
+        "SELECT coalesce(name, '?') || ' ' || coalesce(error, 'fixé par ALTER SYSTEM') "
+        "FROM pg_file_settings WHERE error IS NOT NULL OR sourcefile LIKE '%auto.conf';"
+    )
+
+    def faults(node: str) -> Iterator[str]:
+        if parameters(cluster, node)["allow_alter_system"] != "off":
+            yield "ALTER SYSTEM est permis"
+        yield from sql(cluster, node, query)
+
+    good = "ALTER SYSTEM refusé, postgresql.auto.conf sans effet, aucune ligne en erreur"
+    return judged(everywhere(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
+
+
+def _timeouts(cluster: Cluster) -> Finding:
+    names = ("authentication_timeout", "wal_receiver_timeout")
+
+    def faults(node: str) -> Iterator[str]:
+        found = parameters(cluster, node)
+        # Seconds; PostgreSQL's default of one minute lets unproven connections pile up.
+        if int(found["authentication_timeout"]) > 10:  # noqa: PLR2004  # config/patroni
+            yield f"authentication_timeout = {found['authentication_timeout']} s"
+        if found["wal_receiver_timeout"] == "0":
+            yield "wal_receiver_timeout désactivé"
+
+    good = "une connexion sans preuve est coupée en 10 s, un flux de réplication muet aussi"
+    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+
+
+def _version(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        if reason := upgrade_state.flawed(versions.said(cluster, "PostgreSQL")[node]):
+            yield reason
+
+    good = f"PostgreSQL {versions.said(cluster, 'PostgreSQL')[cluster.pg[0]]}"
+    return judged(
+        everywhere(cluster.pg, faults),
+        good,
+        sql_command(cluster, cluster.pg[0], "SELECT version()"),
+    )
+
+
+def _statements(cluster: Cluster) -> Finding:
+    name = "pg_stat_statements.track_utility"
+
+    def faults(node: str) -> Iterator[str]:
+        if parameters(cluster, node).get(name) != "off":
+            yield f"{name} n'est pas « off »"
+        for order in sql(cluster, node, REMEMBERED):
+            yield f"texte d'un {order} (SELECT pg_stat_statements_reset() l'oublie)"
+
+    good = "la supervision n'y lit ni mot de passe ni empreinte"
+    command = sql_command(cluster, cluster.pg[0], " ".join(REMEMBERED.split()))
+    return judged(everywhere(cluster.pg, faults), good, command)
+
+
+def _data_directory(cluster: Cluster) -> Finding:
+    path = parameters(cluster, cluster.pg[0])["data_directory"]
+    argv = ("stat", "--format=%a %u", path)
+
+    def faults(node: str) -> Iterator[str]:
+        found = inside(cluster, node, *argv).strip()
+        # Its group: the agent of the backups, that nothing else is in.
+        if found != f"750 {UID[Role.PG]}":
+            yield f"{path} : mode et compte {found} (attendu : 750 {UID[Role.PG]})"
+
+    command = inside_command(cluster, cluster.pg[0], *argv)
+    return judged(everywhere(cluster.pg, faults), f"{path} : mode 750, compte postgres", command)
+
+
+CONTROLS = (
+    Control("PG-10", "TLS actif, à la version de .env", (CIS + "6.8", CIS + "6.9"), _tls),
+    Control("PG-11", "Clés, pg_hba et pg_ident hors des données", (), _set(FILES)),
+    Control(
+        "PG-12", "Clés illisibles aux autres comptes", ("Manuel PostgreSQL 17, 18.9",), _key_files
+    ),
+    Control("PG-13", "Mots de passe en SCRAM", ("Manuel PostgreSQL 17, 20.5",), _scram),
+    Control("PG-14", "Écoute bornée au pod, socket privée", (CIS + "5.2",), _listening),
+    Control("PG-15", "Configuration non modifiable par SQL", (), _pinned),
+    Control("PG-16", "Aucune commande ni bibliothèque imposée", (), _commands),
+    Control(
+        "PG-17",
+        "Connexions et déconnexions tracées",
+        (CIS + "3.1.20", CIS + "3.1.21"),
+        _set(CONNECTIONS),
+    ),
+    Control(
+        "PG-18", "Le journal dit qui, d'où, quand", (CIS + "3.1.3", CIS + "3.1.24"), _set(LINES)
+    ),
+    Control(
+        "PG-20",
+        "Réplication tracée",
+        (CIS + "7.2",),
+        _set({"log_replication_commands": "on"}),
+    ),
+    Control(
+        "PG-21",
+        "Ni secret ni superflu dans le journal, heure UTC",
+        tuple(CIS + f"3.1.{item}" for item in (16, 17, 18, 23, 26)),
+        _quiet,
+    ),
+    Control(
+        "PG-22", "Rien n'affaiblit la durabilité", ("Manuel PostgreSQL 17, 28",), _set(DURABILITY)
+    ),
+    Control("PG-23", "Délais d'authentification et de réplication", (), _timeouts),
+    Control("PG-24", "Version corrigée de PostgreSQL", (CIS + "1.5",), _version),
+    Control(
+        "PG-25", "Répertoire des données privé", ("Manuel PostgreSQL 17, 18.2",), _data_directory
+    ),
+    Control("PG-26", "Aucun secret dans les statistiques des requêtes", (), _statements),
+)

@@ -1,0 +1,164 @@
+"""Patroni: its API's guard, and the configuration that it shares through etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import httpx
+import yaml
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import dcs, versions
+from citadelle.audit.reads import everywhere, inside_command, judged
+from citadelle.clients import engine, https
+from citadelle.clients.etcd import prefix
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import render
+from citadelle.model.cluster import Cluster
+
+# Authentication of every call to etcd (Patroni, release notes of 4.1.1).
+FIXED = (4, 1, 1)
+PYTHON = "/opt/patroni/bin/python"
+# Asks Patroni itself, behind the guard, without a certificate; says the alert.
+LOOPBACK = """
+import socket, ssl
+tls = ssl.create_default_context(cafile='/etc/citadelle/tls/ca-rest.crt')
+try:
+    with socket.create_connection(('127.0.0.1', {port}), 4) as raw:
+        with tls.wrap_socket(raw, server_hostname='localhost') as found:
+            found.settimeout(3)
+            found.recv(1)
+except ssl.SSLError as error:
+    print(error.reason)
+except TimeoutError:
+    print('accepté')
+"""
+# What Patroni's way to etcd makes of such keys, inside the pod: nothing is written to etcd.
+# « audit » stands for a command and for an address.
+HOSTILE = """
+import json, logging
+from patroni.config import Config
+from patroni.dcs import get_dcs
+logging.disable(logging.CRITICAL)
+config = Config('/etc/citadelle/patroni.yml').copy()
+said = {
+    'config': {'standby_cluster': {'restore_command': 'audit'}},
+    f"members/{config['name']}": {'restore_command': 'audit', 'conn_kwargs': {'host': 'audit'}},
+}
+nodes = {
+    key: {'key': key, 'value': json.dumps(value), 'mod_revision': '1', 'lease': '1'}
+    for key, value in said.items()
+}
+found = get_dcs(config | {'patronictl': True})._cluster_from_nodes(nodes)
+print(found if 'audit' in str(found) else '')
+"""
+
+
+def curl(cluster: Cluster, node: str, path: str, *options: str, shown: str = "operator") -> str:
+    """Return how an auditor asks the API of one pod."""
+    address, port = (
+        cluster.topology.inside(node, "pg"),
+        cluster.settings.patroni_rest_port,
+    )
+    folder = (cluster.home.pki / "rest").relative_to(cluster.home.path)
+    words = [f"curl --resolve {node}:{port}:{address} --cacert {folder}/ca.crt"]
+    if shown:
+        words.append(f"--cert {folder}/{shown}.crt --key {folder}/{shown}.key")
+    return " ".join([*words, *options, f"https://{node}:{port}{path}"])
+
+
+def _version(cluster: Cluster) -> Finding:
+    found = versions.said(cluster, "Patroni")
+    faults = [f"{node} : {text}" for node, text in found.items() if versions.numbers(text) < FIXED]
+    wanted = ".".join(map(str, FIXED))
+    good = f"Patroni {', '.join(sorted(set(found.values())))} (au moins {wanted})"
+    return judged(faults, good, curl(cluster, cluster.pg[0], "/patroni"))
+
+
+def _loopback(cluster: Cluster) -> Finding:
+    script = LOOPBACK.format(port=cluster.settings.patroni_rest_port).encode()
+
+    def faults(node: str) -> Iterator[str]:
+        said = engine.execute(cluster.topology.container(node), PYTHON, "-", stdin=script).strip()
+        if "CERTIFICATE_REQUIRED" not in said:
+            yield f"sans certificat : {said or 'aucune alerte'}"
+
+    good = "alerte TLS certificate_required, même derrière la passerelle"
+    url = f"https://127.0.0.1:{cluster.settings.patroni_rest_port}/"
+    command = inside_command(cluster, cluster.pg[0], "curl", "--insecure", url)
+    return judged(everywhere(cluster.pg, faults), good, command)
+
+
+def _change_needs_password(cluster: Cluster) -> Finding:
+    api = Patroni(cluster)
+
+    def faults(node: str) -> Iterator[str]:
+        # An empty change: harmless even if it were taken.
+        code = api.request(node, "PATCH", "/config", body={}).status_code
+        if code != httpx.codes.UNAUTHORIZED:
+            yield f"PATCH /config sans mot de passe : {code}"
+
+    good = "PATCH /config avec le certificat de l'exploitant, sans mot de passe : 401"
+    command = curl(cluster, cluster.pg[0], "/config", "--request PATCH --data '{}'")
+    return judged(everywhere(cluster.pg, faults), good, command)
+
+
+def _balancers_read_health_only(cluster: Cluster) -> Finding:
+    tls = https.context(cluster.home, "rest", cluster.haproxy[0])
+    port = cluster.settings.patroni_rest_port
+
+    def faults(node: str) -> Iterator[str]:
+        address = cluster.topology.inside(node, "pg")
+        code = https.request(tls, "GET", address, port, "/config", server_name=node).status_code
+        if code != httpx.codes.FORBIDDEN:
+            yield f"GET /config par un HAProxy : {code}"
+
+    good = "GET /config avec le certificat d'un HAProxy : 403"
+    return judged(
+        everywhere(cluster.pg, faults),
+        good,
+        curl(cluster, cluster.pg[0], "/config", shown=cluster.haproxy[0]),
+    )
+
+
+def _shared_configuration(cluster: Cluster) -> Finding:
+    # Not by the API: a pod shows only what it believes of it.
+    found = dict(_leaves(dcs.value(cluster, "config")))
+    wanted = dict(_leaves(yaml.safe_load(render.dynamic_configuration(cluster.topology))))
+    faults = [
+        f"{name} = {found.get(name, 'absent')} (attendu : {wanted.get(name, 'absent')})"
+        for name in sorted({*found, *wanted})
+        if found.get(name) != wanted.get(name)
+    ]
+    good = f"{len(found)} réglages, ceux du dépôt : ni commande, ni pg_hba, ni standby_cluster"
+    key = f"{prefix(cluster.topology)}config"
+    return judged(faults, good, f'invoke etcdctl --arguments "get {key}"')
+
+
+def _suspicious(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        container = cluster.topology.container(node)
+        if said := engine.execute(container, PYTHON, "-", stdin=HOSTILE.encode()).strip():
+            yield f"retient d'etcd : {said}"
+
+    good = "ni commande ni adresse retenue d'une configuration et d'un membre hostiles"
+    return judged(everywhere(cluster.pg, faults), good, "nox -s patroni -- -k hostile")
+
+
+def _leaves(value: Mapping[str, Any], above: str = "") -> Iterator[tuple[str, object]]:
+    for name, inner in value.items():
+        if isinstance(inner, Mapping):
+            yield from _leaves(inner, f"{above}{name}.")
+        else:
+            yield f"{above}{name}", inner
+
+
+CONTROLS = (
+    Control("PA-01", "Version corrigée de Patroni", (), _version),
+    Control("PA-02", "Patroni exige un certificat pour toute requête", (), _loopback),
+    Control("PA-03", "Modifier exige en plus le mot de passe", (), _change_needs_password),
+    Control("PA-04", "Un HAProxy ne lit que la santé", (), _balancers_read_health_only),
+    Control("PA-05", "La configuration partagée est celle du dépôt", (), _shared_configuration),
+    Control("PA-06", "Ni commande ni adresse ne vient d'etcd", (), _suspicious),
+)

@@ -1,0 +1,237 @@
+"""What each container of the cluster may be and do: one table, derived from the topology."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from citadelle.deploy import delivery, images
+from citadelle.model.network import dns_names
+from citadelle.model.network.flows import FLOWS
+from citadelle.model.topology import Topology
+from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.roles import OUTWARD, UID, Container, Role
+
+# The number of each capability (linux/capability.h), by the name that compose gives it.
+CAPABILITIES = {
+    "SETGID": 6,
+    "SETUID": 7,
+    "SETPCAP": 8,
+    "NET_ADMIN": 12,
+    "NET_RAW": 13,
+}
+NONE: frozenset[str] = frozenset()
+NOBODY = 65534
+CONF, DATA, LOG = "/etc/citadelle", "/var/lib/citadelle", "/var/log/citadelle"
+REPOSITORY = "/var/lib/pgbackrest"
+ARCHIVES, BACKUPS, DRILL = (f"{REPOSITORY}/{part}" for part in ("archive", "backup", "drill"))
+
+
+@dataclass(frozen=True)
+class Rights:
+    """The privileges of one kind of container.
+
+    ``account`` is the user that the engine starts, ``processes`` the uid and capabilities of
+    those that run afterwards, ``bounding`` what they could ever regain. ``tmpfs`` is where they
+    may write besides their data. A container that only sleeps has no health to check.
+    """
+
+    stage: str
+    account: str
+    processes: frozenset[tuple[int, frozenset[str]]]
+    added: frozenset[str] = NONE
+    bounding: frozenset[str] = NONE
+    tmpfs: frozenset[str] = frozenset()
+    health: bool = True
+    # In its machine's own network; its capabilities pass to the programs that it starts.
+    host_network: bool = False
+    ambient: bool = False
+
+
+def _own(role: Role) -> frozenset[tuple[int, frozenset[str]]]:
+    """Return processes of the role's own account, without any capability."""
+    return frozenset({(UID[role], NONE)})
+
+
+_GATEWAY = frozenset({"NET_RAW", "SETUID", "SETGID"})
+_VRRP = frozenset({"NET_ADMIN", "NET_RAW"})
+# Starts as root to set routes or a packet filter, then sleeps as nobody, without anything.
+_SLEEPER = Rights(
+    "pod",
+    "",
+    frozenset({(NOBODY, NONE)}),
+    added=frozenset({"NET_ADMIN", "SETUID", "SETGID", "SETPCAP"}),
+    health=False,
+)
+# Its end is its container's: there is no other health to ask for.
+_PGBACKREST = Rights(
+    "pg",
+    "pgbackrest",
+    _own(Role.BACKUP),
+    tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
+    health=False,
+)
+_PROMETHEUS = Rights("watch", "prometheus", _own(Role.WATCH), health=False)
+RIGHTS: dict[str, Rights] = {
+    Role.ETCD: Rights("etcd", "etcd", _own(Role.ETCD)),
+    Role.PG: Rights(
+        "pg",
+        "postgres",
+        _own(Role.PG),
+        tmpfs=frozenset({"/run/postgresql", "/run/patroni", "/tmp"}),  # noqa: S108  # a tmpfs there
+    ),
+    # The root master reads the keys; the worker that serves keeps what `usesrc` needs.
+    Role.GATEWAY: Rights(
+        "haproxy",
+        "0",
+        frozenset({(0, _GATEWAY), (UID[Role.GATEWAY], frozenset({"NET_RAW"}))}),
+        added=_GATEWAY,
+        bounding=_GATEWAY,
+        tmpfs=frozenset({"/run/haproxy"}),
+    ),
+    Role.HAPROXY: Rights(
+        "haproxy", "haproxy", _own(Role.HAPROXY), tmpfs=frozenset({"/run/haproxy"})
+    ),
+    Role.PGBOUNCER: Rights(
+        "pgbouncer", "pgbouncer", _own(Role.PGBOUNCER), tmpfs=frozenset({"/run/pgbouncer"})
+    ),
+    # Ends with the first of its tasks that fails: there is no other health to ask for.
+    Role.LOG: replace(_SLEEPER, stage="log", processes=_own(Role.LOG)),
+    Role.AGENT: _PGBACKREST,
+    Role.BACKUP: _PGBACKREST,
+    Role.JOBS: _PGBACKREST,
+    **dict.fromkeys(
+        (Role.MIRROR, Role.S3),
+        replace(
+            _SLEEPER,
+            stage="mirror",
+            processes=_own(Role.MIRROR),
+            tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
+        ),
+    ),
+    Role.COPY: Rights(
+        "pg",
+        "postgres",
+        _own(Role.COPY),
+        tmpfs=frozenset({"/run/postgresql", "/tmp"}),  # noqa: S108  # a tmpfs there
+        health=False,
+    ),
+    Role.IMPORT: _SLEEPER,
+    # keepalived keeps what addresses and raw packets need; who checks the entrances, nothing.
+    Role.VIP: Rights(
+        "vip",
+        "",
+        _own(Role.VIP) | {(UID[Role.VIP], _VRRP)},
+        added=_SLEEPER.added | _VRRP,
+        bounding=_VRRP,
+        tmpfs=frozenset({"/run/keepalived"}),
+        health=False,
+        host_network=True,
+        ambient=True,
+    ),
+    Role.GUARD: _SLEEPER,
+    Role.HOLDER: _SLEEPER,
+    **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH), _PROMETHEUS),
+    Role.ALERTS: replace(_PROMETHEUS, tmpfs=frozenset({DATA})),
+}
+
+
+@dataclass(frozen=True)
+class Expected:
+    """One container as it must be; ``pod`` names the one whose network it shares, if any."""
+
+    name: str
+    rights: Rights
+    image: str
+    pod: str | None
+    networks: frozenset[str]
+    ports: frozenset[tuple[int, str, int]]
+    mounts: frozenset[tuple[str, str, bool]]
+
+
+def expected(topology: Topology) -> tuple[Expected, ...]:
+    """Return every container that the topology says runs."""
+    names = {c.name for c in topology.containers}
+    rows = []
+    for container in topology.containers:
+        name, kind, node = container.name, container.role, container.node
+        apart = kind in (*OUTWARD, Role.COPY, Role.VIP)
+        shares = not apart and f"{node}-net" in names - {name}
+        pod = f"{node}-net" if shares else None
+        rows.append(
+            Expected(
+                name,
+                _rights(topology, container),
+                images.name(topology, RIGHTS[kind].stage),
+                pod,
+                frozenset() if pod else _networks(topology, kind, node),
+                frozenset() if pod or apart else _ports(topology, node),
+                _mounts(topology, container),
+            )
+        )
+    return tuple(rows)
+
+
+def _rights(topology: Topology, container: Container) -> Rights:
+    """Add the resolver, if there is one: it changes the filter, what reads the DNS for it not."""
+    rights = RIGHTS[container.role]
+    if not dns_names.of(topology, container):
+        return rights
+    resolver = {(dns_names.RESOLVER_UID, held) for held in (frozenset({"NET_ADMIN"}), NONE)}
+    return replace(rights, processes=rights.processes | resolver)
+
+
+def _networks(topology: Topology, kind: str, node: str) -> frozenset[str]:
+    if kind in (Role.COPY, Role.VIP):
+        return frozenset()
+    if kind is Role.IMPORT:
+        return frozenset({"out", "pg"})
+    return frozenset({"out"} if kind in OUTWARD else topology.networks(kind_of(node)))
+
+
+def _ports(topology: Topology, node: str) -> frozenset[tuple[int, str, int]]:
+    """Return (port inside, address of the machine, port of the machine) of what a node offers."""
+    s = topology.settings
+    if topology.several:  # also what the other machines use
+        address = topology.machine(node).address
+        numbers = {flow.number(topology) for flow in FLOWS if flow.target == kind_of(node)}
+        return frozenset((number, address, number) for number in numbers)
+    inside = {
+        "rw": s.haproxy_rw_port,
+        "ro": s.haproxy_ro_port,
+        "admin": s.haproxy_admin_port,
+        "pooled": s.pgbouncer_port,
+        "watch": s.watch_port,
+    }
+    return frozenset(
+        (inside[e.service], s.bind_address, e.port) for e in topology.endpoints if e.node == node
+    )
+
+
+def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, str, bool]]:
+    """Return (volume, place, writable) of each of a container's volumes.
+
+    The agent of the backups, and who measures, only read the data; who receives archives only
+    reads the backups, and who restores them to see reads both.
+    """
+    name, role, node = container.name, container.role, container.node
+    log = f"log-{name.removesuffix('-log')}"
+    volumes = {f"conf-{name}": (CONF, False), f"data-{name}": (DATA, True), log: (LOG, True)}
+    if role in (Role.AGENT, Role.METRICS):
+        volumes[f"data-{node}"] = (DATA, False)
+    if role in (Role.PG, Role.AGENT):
+        volumes[f"wal-{node}"] = (WAL, role is Role.PG)
+    if role in (Role.METRICS, Role.DISK):
+        volumes |= {name: (f"{GAUGES}/{v}", False) for name, v in gauges(topology, node).items()}
+    if role in (Role.COPY, Role.JOBS):
+        volumes[f"drill-{node}"] = (DRILL, role is Role.COPY)
+    if role in (Role.BACKUP, Role.JOBS, Role.MIRROR, Role.S3, Role.COPY):
+        volumes[f"archive-{node}"] = (ARCHIVES, role in (Role.BACKUP, Role.JOBS))
+    if role in (Role.BACKUP, Role.JOBS, Role.DISK, Role.MIRROR, Role.S3, Role.COPY):
+        volumes[f"backup-{node}"] = (BACKUPS, role is Role.JOBS)
+    if role in (Role.JOBS, Role.MIRROR, Role.S3):
+        volumes[f"copies-{node}"] = ("/var/lib/copies", role is not Role.JOBS)
+    prefix, known = f"{topology.settings.cluster_name}_", delivery.volumes(topology)
+    return frozenset(
+        (topology.there(f"{prefix}{v}", node), *at) for v, at in volumes.items() if v in known
+    )

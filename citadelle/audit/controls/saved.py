@@ -1,0 +1,57 @@
+"""Backups: what is written reaches the repository, and can be restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.reads import (
+    everywhere,
+    inside_command,
+    judged,
+    leader,
+    parameters,
+    parameters_command,
+)
+from citadelle.backup import backups, drilled, repository
+from citadelle.clients import pgbackrest
+from citadelle.model.cluster import Cluster
+
+
+def _archiving(cluster: Cluster) -> Finding:
+    def faults(node: str) -> Iterator[str]:
+        found = parameters(cluster, node)
+        if found["archive_mode"] == "off":
+            yield "archive_mode = « off » : ni archivage des WAL, ni retour à un instant donné"
+        if int(found["archive_timeout"]) != cluster.settings.backup_archive_seconds:
+            yield f"archive_timeout = {found['archive_timeout']} s"
+
+    command = parameters_command(cluster, ("archive_mode", "archive_command", "archive_timeout"))
+    good = f"WAL au dépôt, {cluster.settings.backup_archive_seconds} s d'écritures au plus dehors"
+    return judged(everywhere(cluster.pg, faults), good, command)
+
+
+def _restorable(cluster: Cluster) -> Finding:
+    if not cluster.topology.backup:
+        return judged(["aucun dépôt dans machines.yml"], "", "invoke backup.list")
+    found = repository.observe(cluster.topology, leader(cluster))
+    good = backups.summary(found) if found and found.backups else ""
+    command = inside_command(cluster, f"{cluster.topology.backup[0]}-jobs", *pgbackrest.COMMAND)
+    return judged(backups.warnings(cluster.topology, found), good, f"{command} info")
+
+
+def _tried(cluster: Cluster) -> Finding:
+    found = repository.observe(cluster.topology)
+    return judged(drilled.warnings(found), drilled.summary(found), "invoke drill.restore")
+
+
+CONTROLS = (
+    Control("SA-01", "WAL archivés en continu", ("CIS PostgreSQL 17 v1.1.0, 7.4",), _archiving),
+    Control(
+        "SA-02",
+        "Une sauvegarde récente, sans trou jusqu'à maintenant",
+        ("CIS PostgreSQL 17 v1.1.0, 7.3",),
+        _restorable,
+    ),
+    Control("SA-03", "Une sauvegarde restaurée pour voir, il y a moins d'un mois", (), _tried),
+)

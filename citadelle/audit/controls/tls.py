@@ -1,0 +1,275 @@
+"""Every door that speaks TLS, tried live: versions, suites, certificates, clear text, ports."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_address
+from typing import cast
+
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import probes, resolvers
+from citadelle.audit.controls.probes import Entrance, Shown
+from citadelle.audit.reads import everywhere, inside, inside_command, judged, once
+from citadelle.model.cluster import Cluster
+from citadelle.model.network import client_tls
+from citadelle.model.network.listeners import DOORS, Demand, Door, Protocol
+from citadelle.model.topology import Topology
+from citadelle.model.topology.certificate_specs import certificates
+from citadelle.model.topology.inventory import kind_of
+from citadelle.pki import chains
+from citadelle.pki.site import folder
+
+ANSSI = "ANSSI SDE-NT-35 v1.2, "
+# TLS 1.3's suites with AEAD (RFC 8446, B.4), without the two for tiny devices.
+SUITES = {
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_CHACHA20_POLY1305_SHA256",
+}
+RULES = ("nft", "--stateless", "list", "ruleset")
+# What a node also listens on inside, where no network leads: it is no door.
+LOOPBACK = {
+    "etcd": ("etcd_client_port",),
+    "pg": ("pg_port", "patroni_rest_port"),
+    "pgbouncer": ("pgbouncer_port",),
+    "watch": ("alerts_port",),
+}
+
+
+@once
+def _negotiated(cluster: Cluster, entrance: Entrance) -> tuple[str, str, bytes]:
+    """Return the version, the suite and the certificate (DER) that a door gives."""
+    tls = probes.context(cluster, entrance.door, probes.own(cluster.topology, entrance.door))
+    with probes.session(entrance, tls) as found:
+        suite = cast("tuple[str, str, int]", found.cipher())[0]
+        return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
+
+
+def _old(cluster: Cluster, entrance: Entrance, suites: str = "ALL") -> ssl.SSLContext:
+    """Return a context that offers what is older than 1.3, and nothing newer."""
+    tls = probes.context(cluster, entrance.door, probes.own(cluster.topology, entrance.door))
+    tls.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
+    tls.maximum_version = ssl.TLSVersion.TLSv1_2
+    # OpenSSL's level 1 would not offer 1.0 and 1.1.
+    tls.set_ciphers(f"{suites}:@SECLEVEL=0")
+    return tls
+
+
+def _all(cluster: Cluster) -> tuple[Entrance, ...]:
+    return probes.entrances(cluster.topology)
+
+
+def _command(cluster: Cluster, option: str) -> str:
+    """Return how an auditor does one of these handshakes at the first door."""
+    first = _all(cluster)[0]
+    return probes.tls_command(cluster, first, option, probes.own(cluster.topology, first.door))
+
+
+def _modern(cluster: Cluster) -> Finding:
+    seen = {entrance: _negotiated(cluster, entrance)[:2] for entrance in _all(cluster)}
+    faults = [
+        f"{entrance} : {version}, {suite}"
+        for entrance, (version, suite) in seen.items()
+        if version != "TLSv1.3" or suite not in SUITES
+    ]
+    suites = ", ".join(sorted({suite for _, suite in seen.values()}))
+    good = f"{len(seen)} ports : TLSv1.3 ; suites négociées : {suites}"
+    return judged(faults, good, _command(cluster, "-tls1_3"))
+
+
+def _refusal(door: Door) -> str:
+    """Return what a door says to TLS 1.2; pgBackRest 2.60 only lacks its suites."""
+    bare = door.server_plane == "backup"
+    return "PROTOCOL_VERSION|HANDSHAKE_FAILURE" if bare else "PROTOCOL_VERSION"
+
+
+def _no_downgrade(cluster: Cluster) -> Finding:
+    strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.door))
+    found = {entrance: probes.refusal(entrance, _old(cluster, entrance)) for entrance in strict}
+    faults = [
+        f"{entrance} : {reason or 'accepté'}"
+        for entrance, reason in found.items()
+        if not re.search(_refusal(entrance.door), reason)
+    ]
+    good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
+    if client_tls.is_lowered(cluster.settings):
+        good += " ; celles des applications : voir TL-10"
+    return judged(faults, good, _command(cluster, "-tls1_2"))
+
+
+def _old_clients(cluster: Cluster) -> Finding:
+    """Offer the strong suites of TLS 1.2, then all the others, where .env lets it in."""
+    if not client_tls.is_lowered(cluster.settings):
+        return judged([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
+    found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.door)]
+    # TLS 1.0 and 1.1 have no other suites than these.
+    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.SUITES)))
+
+    def faults() -> Iterator[str]:
+        for entrance in found:
+            if why := _handshake(entrance, _old(cluster, entrance, client_tls.CIPHERS)):
+                yield f"{entrance} : TLS 1.2 refusé ({why})"
+            why = _handshake(entrance, _old(cluster, entrance, weak))
+            if "HANDSHAKE_FAILURE" not in why:
+                yield f"{entrance} : suite faible : {why or 'acceptée'}"
+
+    good = (
+        f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} ports des applications acceptent "
+        f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.SUITES)}"
+    )
+    option = f"-tls1_2 -cipher '{weak}:@SECLEVEL=0'"
+    return judged(faults(), good, probes.tls_command(cluster, found[0], option, None))
+
+
+def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
+    """Return the alert that ends a handshake; before TLS 1.3, none comes after it."""
+    try:
+        with probes.session(entrance, tls):
+            return ""
+    except ssl.SSLError as error:
+        return error.reason or "TLS"
+
+
+def _without_certificate(cluster: Cluster) -> Finding:
+    found = probes.mutual(cluster.topology)
+    contexts = {entrance: probes.context(cluster, entrance.door, None) for entrance in found}
+    good = f"{len(found)} ports internes : alerte certificate_required"
+    command = probes.tls_command(cluster, found[0], "-tls1_3", None)
+    return judged(_taken(contexts, "REQUIRED"), good, command)
+
+
+def _strangers(topology: Topology) -> list[Shown]:
+    """Return a certificate of each plane that a door asks for: at another's, it is a stranger's."""
+    doors = (door for door in DOORS if door.demand is Demand.REQUIRED)
+    return [shown for door in doors if (shown := probes.own(topology, door))]
+
+
+def _other_planes(cluster: Cluster) -> Finding:
+    found = probes.mutual(cluster.topology)
+    faults: list[str] = []
+    strangers = _strangers(cluster.topology)
+    for shown in strangers:
+        elsewhere = [e for e in found if e.door.client_plane != shown[0]]
+        contexts = {
+            entrance: probes.context(cluster, entrance.door, shown) for entrance in elsewhere
+        }
+        faults += _taken(contexts, "UNKNOWN_CA|BAD_CERTIFICATE")
+    good = (
+        f"{len(found)} ports × certificats des autres autorités : tous refusés par une alerte TLS"
+    )
+    stranger = next(shown for shown in strangers if shown[0] != found[0].door.client_plane)
+    return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", stranger))
+
+
+def _taken(contexts: dict[Entrance, ssl.SSLContext], reasons: str) -> Iterator[str]:
+    """Yield the doors that did not refuse for one of these reasons."""
+    for entrance, tls in contexts.items():
+        said = probes.refusal(entrance, tls)
+        if not any(reason in said for reason in reasons.split("|")):
+            yield f"{entrance} : {said or 'accepté'}"
+
+
+def _served(cluster: Cluster) -> Finding:
+    inventory = {
+        (spec.plane, spec.name): leaf.public_bytes(Encoding.DER)
+        for spec in certificates(cluster.topology)
+        for leaf in chains.parse(folder.delivered(cluster.home, spec)[0])[:1]
+    }
+
+    def faults() -> Iterator[str]:
+        for entrance in _all(cluster):
+            door, served = entrance.door, _negotiated(cluster, entrance)[2]
+            wanted = [
+                (door.server_plane, name)
+                for name in door.shows(cluster.topology, entrance.place.node)
+            ]
+            if served not in map(inventory.get, wanted):
+                yield f"{entrance} : certificat autre que celui de l'inventaire"
+
+    good = f"{len(_all(cluster))} ports : celui de l'inventaire, vérifié"
+    return judged(faults(), good, _command(cluster, "-tls1_3 -showcerts"))
+
+
+def _clear(cluster: Cluster) -> Finding:
+    found = [e for e in _all(cluster) if e.door.protocol is Protocol.TLS]
+
+    def faults() -> Iterator[str]:
+        for entrance in found:
+            place = entrance.place
+            answer = probes.answer_in_clear(place.host, place.port, probes.HTTP_REQUEST)
+            # etcd may say in clear that it wants TLS: an error, not a service.
+            if answer and b" 400 " not in answer.partition(b"\r\n")[0]:
+                yield f"{entrance} : réponse en clair"
+
+    place = found[0].place
+    good = "etcd, API REST, tunnels, administration : une requête en clair n'a pas de réponse"
+    return judged(faults(), good, f"curl --include http://{place.host}:{place.port}/version")
+
+
+def _ports(cluster: Cluster) -> Finding:
+    wanted = expected_ports(cluster)
+
+    def faults(name: str) -> Iterator[str]:
+        found = probes.listeners(cluster, name)
+        for address, port in sorted(found - wanted[name]):
+            yield f"écoute sur {address}:{port}"
+        # A table that says nothing was not read, or is another network's.
+        for address, port in sorted(wanted[name] - found):
+            yield f"n'écoute pas sur {address}:{port}"
+
+    good = f"{', '.join(wanted)} : les ports de docs/flux.md (TCP), rien d'autre"
+    command = inside_command(cluster, cluster.etcd[0], "cat", "/proc/net/tcp")
+    return judged(everywhere(wanted, faults), good, command)
+
+
+def expected_ports(cluster: Cluster) -> dict[str, frozenset[tuple[str, int]]]:
+    """Return the addresses and ports that each node listens on, and no other."""
+    found = {node: set(_loopback(cluster, kind_of(node))) for node in cluster.topology.nodes}
+    for door in DOORS:
+        for place in door.places(cluster.topology):
+            # Published ports are the machine's, not the node's.
+            if ip_address(place.host) in cluster.topology.subnets[door.network]:
+                found[place.node].add((place.host, place.port))
+    return {name: frozenset(places) for name, places in found.items()}
+
+
+def _loopback(cluster: Cluster, kind: str) -> Iterable[tuple[str, int]]:
+    settings = cluster.settings
+    return (("127.0.0.1", getattr(settings, port)) for port in LOOPBACK.get(kind, ()))
+
+
+def _bounded(cluster: Cluster) -> Finding:
+    """Look for a bound on the connections to each door of a pod, as the kernel applies it."""
+
+    def faults(name: str) -> Iterator[str]:
+        rules = inside(cluster, name, *RULES)
+        node = name.removesuffix("-net")
+        for door in (door for door in DOORS if door.kind == kind_of(node)):
+            port = getattr(cluster.settings, door.port.lower())
+            if not re.search(rf"tcp dport {port} .*ct count over \d", rules):
+                yield f"port {port} sans borne : un flot muet le fermerait aux autres"
+
+    good = f"{', '.join(cluster.topology.holders)} : chaque port est borné"
+    return judged(
+        everywhere(cluster.topology.holders, faults),
+        good,
+        inside_command(cluster, cluster.topology.holders[0], *RULES),
+    )
+
+
+CONTROLS = (
+    Control("TL-01", "TLS 1.3 et chiffrement authentifié partout", (ANSSI + "R3",), _modern),
+    Control("TL-02", "Aucune version antérieure", (ANSSI + "R1", ANSSI + "R4"), _no_downgrade),
+    Control("TL-03", "Ports internes : certificat exigé", (), _without_certificate),
+    Control("TL-04", "Le certificat d'une autre autorité n'ouvre rien", (), _other_planes),
+    Control("TL-05", "Chaque port sert le certificat prévu", (), _served),
+    Control("TL-06", "Rien ne répond en clair", (), _clear),
+    Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
+    Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _bounded),
+    Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers.followed),
+    Control("TL-10", "TLS 1.2 : par choix seulement, et suites fortes", (), _old_clients),
+)

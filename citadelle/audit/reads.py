@@ -1,0 +1,140 @@
+"""What one audit asks of the cluster: each question is put once, whatever controls need it.
+
+Beside each reading stands the command by which an auditor does it himself.
+"""
+
+from __future__ import annotations
+
+import functools
+import shlex
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+import httpx
+
+from citadelle.audit.control import Finding
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+
+P = ParamSpec("P")
+T = TypeVar("T")
+# A finding is read on a page: the first faults are enough to act.
+SHOWN_FAULTS = 5
+
+
+def once(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Cluster, P], T]:
+    """Keep the answers for as long as this very Cluster lives: a new run looks again.
+
+    They lie in the object itself, as those of ``functools.cached_property`` do.
+    """
+
+    @functools.wraps(read)
+    def answered(cluster: Cluster, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        answers = vars(cluster).setdefault("answers", {})
+        key = (read, args, tuple(sorted(kwargs.items())))
+        if key not in answers:
+            answers[key] = read(cluster, *args, **kwargs)
+        found: T = answers[key]
+        return found
+
+    return answered
+
+
+def fresh(cluster: Cluster) -> Cluster:
+    """Return the same cluster without the answers that were kept: everything is asked again."""
+    return replace(cluster)
+
+
+def judged(faults: Iterable[str], good: str, command: str) -> Finding:
+    """Return the faults, or what was found in their place."""
+    found = list(faults)
+    more = len(found) - SHOWN_FAULTS
+    found[SHOWN_FAULTS:] = [f"… et {more} de plus"] if more > 0 else []
+    return Finding(not found, "\n".join(found) or good, command)
+
+
+def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return the faults of each node, its name before each; a silent one hides no other's."""
+    found, unknown = [], []
+    for node in nodes:
+        try:
+            found += [f"{node} : {fault}" for fault in faults(node)]
+        except CitadelleError as error:
+            unknown.append(str(error))
+    if unknown:
+        raise CitadelleError("\n".join([*unknown, *found]))
+    return found
+
+
+@once
+def inside(cluster: Cluster, name: str, *argv: str) -> str:
+    """Run a command that only reads, inside a container; CitadelleError when it fails."""
+    return engine.execute(cluster.topology.container(name), *argv)
+
+
+def inside_command(cluster: Cluster, name: str, *argv: str) -> str:
+    """Return how an auditor runs the same."""
+    return " ".join(map(_quoted, ("docker", "exec", cluster.topology.container(name), *argv)))
+
+
+def _quoted(word: str) -> str:
+    """Quote for a shell, in the way that reads best: SQL has its own single quotes."""
+    if "'" in word and not set(word) & set('"$`\\!'):
+        return f'"{word}"'
+    return shlex.quote(word)
+
+
+@once
+def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> tuple[str, ...]:
+    """Run one query as superuser by a node's socket: one text per row, columns parted by ``|``."""
+    silent = vars(cluster).setdefault("silent", set())
+    try:
+        if node not in silent:
+            said = postgres.run_sql(cluster.topology, node, query, database=database)
+            return tuple(said.splitlines())
+    except CitadelleError as error:
+        if "connection to server" not in str(error):
+            raise
+        silent.add(node)
+    raise CitadelleError(f"{node} : état inconnu, PostgreSQL n'y répond pas (« invoke status »)")
+
+
+def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgres") -> str:
+    """Return how an auditor runs the same."""
+    argv = postgres.psql_argv(cluster.topology, database=database)
+    return inside_command(cluster, node, *argv, f"--command={query}")
+
+
+@once
+def parameters(cluster: Cluster, node: str) -> Mapping[str, str]:
+    """Return every effective setting of a node, in PostgreSQL's own unit."""
+    rows = sql(cluster, node, "SELECT name || '=' || setting FROM pg_settings;")
+    return {name: value for name, _, value in (row.partition("=") for row in rows)}
+
+
+def parameters_command(cluster: Cluster, names: Iterable[str]) -> str:
+    """Return how an auditor reads the same settings on one node."""
+    listed = ", ".join(f"'{name}'" for name in names)
+    query = f"SELECT name, setting FROM pg_settings WHERE name IN ({listed})"  # noqa: S608  # ours
+    return sql_command(cluster, cluster.pg[0], query)
+
+
+@once
+def leader(cluster: Cluster) -> str:
+    """Return the primary; CitadelleError when there is none."""
+    found = Patroni(cluster).leader()
+    if found is None:
+        raise CitadelleError("aucun primaire : voir « invoke status »")
+    return found
+
+
+@once
+def answer(cluster: Cluster, node: str, path: str) -> Any:  # noqa: ANN401  # JSON
+    """Return what one pod's API answers to a GET; CitadelleError when it does not."""
+    try:
+        return Patroni(cluster).request(node, "GET", path).json()
+    except (httpx.HTTPError, ValueError) as error:
+        raise CitadelleError(f"{node} : l'API REST ne répond pas ({error})") from error

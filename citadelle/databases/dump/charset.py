@@ -1,0 +1,94 @@
+"""SQL as Windows leaves it: a byte order mark, UTF-16, CRLF, the console's code page. Pure."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.databases.dump.dump_text import ENCODING
+
+MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+# In which PowerShell's « > » reads pg_dump's bytes: « é » becomes « ├® ».
+CONSOLES = ("cp850", "cp437", "cp1252")
+# What « é », « è », « à », « ç » and their capitals become there; from UTF-8, then from WIN1252.
+MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
+HEAD = 1000
+AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
+
+
+def marked(file: io.BufferedReader[Any]) -> str:
+    """Return the codec that a file's byte order mark names, if it has one."""
+    return next((codec for mark, codec in MARKS.items() if file.peek(3).startswith(mark)), "")
+
+
+def console(file: io.BufferedReader[Any]) -> str:
+    """Return the code page in which all of a marked file's UTF-8 was misread, if it was.
+
+    Raises:
+        CitadelleError: for what was misread, and cannot be told back for sure.
+    """
+    # By code page that fits every line: Western characters that it gives, less the others.
+    pages, damage, utf8 = dict.fromkeys(CONSOLES, 0), 0, True
+    for number, line in enumerate(_text(file)):
+        if not number and line.startswith(("PGDMP", "toc.dat")):
+            raise CitadelleError(f"PowerShell a abîmé cette archive. {AGAIN}")
+        if line.isascii():
+            utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
+            continue
+        read = {page: _as_utf8(line, page) for page in pages}
+        pages = {page: pages[page] + _western(text) for page, text in read.items() if text}
+        damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
+    if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
+        return best
+    if damage > 0 or any(pages.values()):
+        raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {AGAIN}")
+    return ""
+
+
+def _as_utf8(line: str, page: str) -> str:
+    try:
+        return line.encode(page).decode()
+    except UnicodeError:
+        return ""
+
+
+def _western(text: str) -> int:
+    plain, known = (len(text.encode(codec, "ignore")) for codec in ("ascii", "cp1252"))
+    return (known - plain) - (len(text) - known)
+
+
+def _text(file: io.BufferedReader[Any]) -> Iterator[str]:
+    try:
+        with io.TextIOWrapper(file, marked(file), newline="\n") as text:
+            yield from text
+    except UnicodeError:
+        raise CitadelleError(f"Ce fichier est tronqué, ou mêle deux encodages. {AGAIN}") from None
+
+
+def lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
+    """Return a file's lines as pg_dump wrote them; those of a marked file are in UTF-8."""
+    codec = marked(file)
+    # Of a dump only: a script's literals may mean their CRLF.
+    start = file.peek(1).decode(codec or "latin1", "ignore")
+    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD])
+    found = _recoded(_text(file), page) if codec else file
+    return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
+
+
+def _recoded(text: Iterator[str], page: str) -> Iterator[bytes]:
+    # Only among settings and comments: elsewhere, it may be a row.
+    previous = b""
+    for line in text:
+        data = line.encode(page or "utf-8")
+        if previous.startswith((b"SET ", b"--")) or not previous:
+            data = (
+                ENCODING.sub(b"SET client_encoding = 'UTF8';", data)
+                if ENCODING.match(data)
+                else data
+            )
+        previous = data if data.strip() else previous
+        yield data

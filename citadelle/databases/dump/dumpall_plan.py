@@ -1,0 +1,129 @@
+"""What becomes of a pg_dumpall's roles and databases here, and what is left behind. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import cached_property
+from zoneinfo import ZoneInfo
+
+from citadelle.databases import role_settings
+from citadelle.databases.dump import load_job, loading
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.dumpall_text import Account, Server
+from citadelle.model.catalog import Profile
+from citadelle.model.parsing.quoting import identifier, literal
+from citadelle.model.settings import Settings
+from citadelle.model.validation.catalog_rules import SYSTEM_ROLES
+
+POWERS = ("SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION", "BYPASSRLS")
+SCRAM = re.compile(r"SCRAM-SHA-256\$\d{1,6}:[\w+/=]+\$[\w+/=]+:[\w+/=]+")
+
+
+@dataclass
+class Plan:
+    """``taken`` are the databases that will be loaded; ``own`` the settings open to any role."""
+
+    settings: Settings
+    server: Server
+    taken: list[Survey]
+    own: frozenset[str]
+
+    @cached_property
+    def roles(self) -> dict[str, Account]:
+        """Those that are created: not the cluster's namesakes."""
+        return {
+            name: one
+            for name, one in self.server.roles.items()
+            if not (load_job.internal(self.settings, name) or name in SYSTEM_ROLES)
+        }
+
+    def owner(self, one: Survey) -> str:
+        """Return a database's: its former one, that of its objects, or else a new role."""
+        candidates = {one.owner, *one.owners} & self.roles.keys()
+        if one.owners - candidates:  # the owner gets what the superuser had
+            candidates &= {one.owner, one.name}
+        free = one.name if one.name not in self.server.roles else f"{one.name}_owner"
+        return role_settings.application(one.inventory, candidates, one.owner, one.name) or free
+
+    def databases(self) -> dict[str, dict[str, object]]:
+        """Return their keys for databases.yml."""
+        return {
+            one.name: {"owner": self.owner(one), **loading.declaration(one.name, one)}
+            for one in self.taken
+        }
+
+    def declared_roles(self) -> dict[str, dict[str, object]]:
+        """Return their keys for databases.yml; the dump's own grants give them their rights."""
+        owners, found = {*map(self.owner, self.taken)}, dict[str, dict[str, object]]()
+        groups = {name for name, one in self.roles.items() if "LOGIN" not in one.attributes}
+        for name, one in self.roles.items():
+            # A member of an owner would act as that owner.
+            keys: dict[str, object] = {"groups": [g for g in one.groups if g in groups - owners]}
+            if name not in groups:
+                entered = (d.name for d in self._entered(name) if self.owner(d) != name)
+                keys["databases"] = dict.fromkeys(entered, str(Profile.CONNECT))
+                keys["settings"] = self._kept(one)
+                keys |= {"connection_limit": one.limit, "expires": self._last_day(one.until)}
+            found[f"+{name}" if name in groups else name] = keys
+        return found
+
+    def _kept(self, one: Account) -> dict[str, str]:
+        return role_settings.portable({k: v for k, v in one.settings.items() if k in self.own})
+
+    def _entered(self, name: str) -> list[Survey]:
+        """Return the databases that name a role or one of its groups, and let it connect."""
+        family = [name]
+        for role in family:
+            family += [g for g in self.roles[role].groups if g in self.roles and g not in family]
+        return [
+            one
+            for one in self.taken
+            if {*family} & {one.owner, *one.connecting}
+            or (not one.closed and {*family} & (one.owners | one.grantees))
+        ]
+
+    def _last_day(self, until: str) -> str:
+        if until in ("", "infinity"):
+            return ""
+        with suppress(ValueError, OverflowError):
+            end = datetime.fromisoformat(until) - timedelta(seconds=86399)
+            return end.astimezone(ZoneInfo(self.settings.time_zone)).date().isoformat()
+        return "1970-01-01"
+
+    def creation(self, mark: str) -> str:
+        """Return SQL that creates the roles, without any power, and their memberships."""
+        sql = []
+        for name, one in self.roles.items():
+            words = ["NOINHERIT"] if "NOINHERIT" in one.attributes else []
+            if "LOGIN" in one.attributes and SCRAM.fullmatch(one.verifier):
+                words.append(f"LOGIN PASSWORD {literal(one.verifier)}")
+            sql.append(f"CREATE ROLE {identifier(name)} {' '.join(words)};")
+            sql.append(f"COMMENT ON ROLE {identifier(name)} IS {literal(mark)};")
+        for name, one in self.roles.items():
+            for group in one.groups.keys() & self.roles.keys():
+                options = f" WITH {', '.join(one.groups[group])}" if one.groups[group] else ""
+                sql.append(f"GRANT {identifier(group)} TO {identifier(name)}{options};")
+        return "\n".join(["BEGIN;", *sql, "COMMIT;"])
+
+    def left(self) -> Iterator[str]:
+        """Yield, in French, what is not carried."""
+        yield from self.server.others
+        if theirs := sorted(self.server.roles.keys() - self.roles.keys()):
+            yield f"rôles {', '.join(theirs)} : ces noms sont au cluster"
+        for name, one in self.roles.items():
+            lost = [power for power in POWERS if power in one.attributes]
+            lost += [f"membre de {group}" for group in one.groups if group not in self.roles]
+            login = "LOGIN" in one.attributes
+            lost += [
+                f"réglage {key}" for key in one.settings if not (login and key in self._kept(one))
+            ]
+            if login and not SCRAM.fullmatch(one.verifier):
+                lost.append("son mot de passe, absent ou en MD5 (« invoke db.password »)")
+            if login and not self._entered(name):
+                lost.append("son accès : aucune base ne le nomme")
+            if lost:
+                yield f"rôle {name} : {', '.join(lost)}"

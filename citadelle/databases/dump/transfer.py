@@ -1,0 +1,136 @@
+"""A database copied to the primary, from any PostgreSQL of ours, by pg_dump.
+
+The source's superuser only reads: pg_dump runs none of a database's code. For the rest, loader.py.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from itertools import chain
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
+from citadelle.clients import engine
+from citadelle.clients.jobs import MEBI
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import declared, role_settings
+from citadelle.databases.dump import reader
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.load_job import Filling, Outcome, Tell
+from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.source import Source
+from citadelle.model.catalog import Database
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import identifier, literal
+from citadelle.model.topology import Topology
+
+CREATION = f"""
+SELECT format(
+  'CREATE DATABASE {LOADER} TEMPLATE template0 ENCODING %L LC_COLLATE %L LC_CTYPE %L %s',
+  pg_encoding_to_char(encoding), datcollate, datctype, CASE datlocprovider
+    WHEN 'b' THEN format('LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', datlocale)
+    WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L', datlocale)
+      || coalesce(' ICU_RULES ' || quote_literal(daticurules), '')
+    ELSE 'LOCALE_PROVIDER libc' END) || '; REVOKE ALL ON DATABASE {LOADER} FROM PUBLIC;'
+FROM pg_database WHERE datname = current_database();
+"""  # noqa: S608  # ours
+# Not in a dump without rows.
+LARGE_OBJECTS = """
+SELECT DISTINCT format(CASE deptype WHEN 'o' THEN 'ALTER LARGE OBJECT 0 OWNER TO %I;'
+  ELSE 'GRANT ALL ON LARGE OBJECT 0 TO %I;' END, pg_get_userbyid(refobjid))
+FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
+WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
+"""
+# Who enters the database, and with which settings; no role is every role.
+ENTRY = """
+SELECT json_build_array(
+  ARRAY(SELECT json_build_array(rolname, privilege_type) FROM aclexplode(datacl)
+    JOIN pg_roles r ON r.oid = grantee WHERE NOT rolsuper),
+  ARRAY(SELECT json_build_array(rolname, unnest(setconfig)) FROM pg_db_role_setting
+    LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid))
+FROM pg_database d WHERE datname = current_database();
+"""
+# The data, and as much for the WAL that writes it.
+ROOM = 2
+
+
+def copy(
+    cluster: Cluster,
+    source: Source,
+    target: Database,
+    tell: Tell,
+    *,
+    apart_from: Sequence[str] | None = None,
+    command: str = "",
+) -> Outcome:
+    """Create ``target.name`` on the primary, undeclared, as the source is; the source serves on.
+
+    It has the source's encoding, locale, contents, owners, grants and settings. What a superuser
+    owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The caller
+    holds the operator's lock.
+
+    With ``apart_from``, no role that exists owns anything in it or enters it but ``target.owner``,
+    and those named are granted nothing; the first is the source's owner, whose settings it gets.
+
+    Raises:
+        CitadelleError: when anything would be missing; there is no such database then.
+    """
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    if target.name in declared.look(topology, leader).databases:
+        raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
+    require_room(topology, int(source.ask("SELECT pg_database_size(current_database());")))
+    tell("lecture des définitions")
+    others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
+    survey = Survey.read(chain(others, source.dump("--schema-only", "--create")))
+    survey.owner = former = apart_from[0] if apart_from else target.owner
+    for base, setconfig in json.loads(source.ask(role_settings.OF_ROLE.format(literal(former)))):
+        if apart_from and base is None:
+            settings = survey.inventory.settings
+            settings[former] = role_settings.parsed(setconfig) | settings.get(former, {})
+    same = apart_from is None
+    work = Filling(
+        topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
+    )
+    work.command = command
+    if same:
+        work.entry = lambda: entry(source, declared.look(topology, leader).roles)
+    with work.filled(source.ask(CREATION), reader.counted(source.dump(), tell), tell) as outcome:
+        work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+    return outcome
+
+
+def entry(source: Source, roles: Collection[str]) -> str:
+    """Return SQL that opens the database of the load as another is, to these roles at most."""
+    rights, settings = json.loads(source.ask(ENTRY))
+    sql = "".join(
+        f"GRANT {right} ON DATABASE {LOADER} TO {identifier(role)};\n"
+        for role, right in rights
+        if role in roles
+    )
+    for role, setting in settings:
+        name, _, value = setting.partition("=")
+        if role is None or role in roles:
+            sql += f"ALTER ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER} "
+            sql += role_settings.assignment(name, value)
+    return sql
+
+
+def require_room(topology: Topology, size: int) -> None:
+    """Raise CitadelleError unless each node that answers has room for a database of this size."""
+    free: dict[str, int] = {}
+    for node in topology.pg:
+        try:
+            data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
+            said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
+        except CitadelleError:  # one that is down copies later
+            continue
+        free[node] = int(said.split()[-1])
+    for node, room in free.items():
+        # Nodes of one machine may share a disk.
+        sharing = sum(topology.machine(other) == topology.machine(node) for other in free)
+        if (needed := ROOM * size * sharing) > room:
+            raise CitadelleError(
+                f"Pas assez de place sur {node} : {count(room / MEBI)} Mio libres, "
+                f"{count(needed / MEBI)} Mio nécessaires. Rien n'a été touché."
+            )

@@ -1,0 +1,119 @@
+"""A database written as SQL that a plain PostgreSQL loads: its roles, and none of the cluster's."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import closing, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import size
+from citadelle.databases.dump import dump_survey, dump_text, load_job
+from citadelle.databases.dump.dump_text import NAME, Rows, Statement
+from citadelle.databases.source import Source
+from citadelle.model.catalog import SHARED, Database
+from citadelle.model.parsing.quoting import identifier, literal, suffixed
+from citadelle.model.parsing.variables import READER, SECOND
+from citadelle.model.settings import Settings
+
+ARCHIVES = (".dump", ".backup", ".tar", ".custom", ".pgdump")
+CREATED = "BEGIN IF pg_catalog.to_regrole({}) IS NULL THEN CREATE ROLE {}; END IF; END"
+NAMING = (
+    dump_survey.OWNER,
+    dump_survey.DEFAULTS,
+    dump_survey.GRANTEE,
+    dump_survey.MAPPING,
+    dump_survey.ROLE_SETTING,
+)
+
+
+def require(path: Path) -> None:
+    """Raise CitadelleError for a file that must not be written."""
+    if os.path.lexists(path):
+        raise CitadelleError(f"{path} existe déjà : --to nomme un autre fichier.")
+    if path.suffix.lower() in ARCHIVES:
+        raise CitadelleError(
+            f"C'est du SQL, pour psql : --to {path.with_suffix('.sql')}, ou .sql.gz."
+        )
+
+
+@dataclass
+class Dump:
+    """One dump; with ``create``, it makes the database too."""
+
+    settings: Settings
+    database: Database
+    source: Source
+    create: bool
+    rows: int = 0
+
+    def write(self, path: Path, tell: load_job.Tell) -> None:
+        """Write the file, for its owner alone; it takes its name once it is whole and on disk."""
+        partial, done = path.with_name(f"{path.name}.partial"), 0
+        partial.unlink(missing_ok=True)
+        try:
+            with (
+                os.fdopen(
+                    os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
+                ) as file,
+                closing(self.source.dump(*(["--create"] if self.create else []))) as lines,
+            ):
+                packed = path.suffix == ".gz"
+                with gzip.GzipFile("", "wb", 1, file) if packed else nullcontext(file) as target:
+                    for data in self._sql(lines):
+                        tell(size(done := done + target.write(data)))
+                file.flush()
+                os.fsync(file.fileno())
+            partial.rename(path)
+        finally:
+            partial.unlink(missing_ok=True)
+
+    def _sql(self, lines: Iterable[bytes]) -> Iterator[bytes]:
+        created: set[str] = set()
+        comments: list[Statement] = []
+        for item in dump_text.read(lines, comments.append):
+            if isinstance(item, Rows):
+                self.rows += item.count
+                yield item.data
+                continue
+            if text := self._statement(item, created):
+                before = "".join(f"{comment.text}\n" for comment in comments)
+                yield f"{before}{text}\n".encode(item.codec, "surrogateescape")
+            comments.clear()
+        yield "".join(f"{comment.text}\n" for comment in comments).encode()
+
+    def _statement(self, one: Statement, created: set[str]) -> str:
+        """Return it after the creation of the roles that it is the first to name."""
+        if found := one.match(f"ALTER DATABASE {NAME} OWNER TO ({NAME});"):
+            one = one.replaced(found, 1, identifier(self.database.owner))
+        roles = {one.name(found) for found in map(one.match, NAMING) if found}
+        if re.match(dump_survey.TRAIL, one.text) or any(map(self._ours, roles)):
+            return ""
+        for found in filter(None, map(one.match, (dump_survey.POLICY, dump_survey.ACTOR))):
+            roles.update(one.names(found))
+        new = map(identifier, sorted(roles - created))
+        created |= roles
+        blocks = (f"DO {literal(CREATED.format(literal(name), name))};\n" for name in new)
+        return "".join(blocks) + self._server(one)
+
+    def _ours(self, role: str) -> bool:
+        own = self.database
+        derived = (
+            *map(own.holder, SHARED),
+            suffixed(own.owner, READER),
+            suffixed(own.owner, SECOND),
+        )
+        return role in derived or (load_job.internal(self.settings, role) and role[:3] != "pg_")
+
+    def _server(self, one: Statement) -> str:
+        """Return it; a foreign server without the relay by which the pods reach it."""
+        found, text = one.match(dump_survey.SERVER), one.text
+        for server in self.database.servers:
+            if found and server.name == one.name(found):
+                text = re.sub(r"\n +hostaddr '[\d.]+',", "", text)
+                text = text.replace(f" port '{server.relay_port}'", f" port '{server.port}'")
+        return text

@@ -1,0 +1,219 @@
+"""The disks that machines.yml describes, against those that the engines have: nothing moves here.
+
+The engine's volume says where the data are; machines.yml only says where they should be.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import disk_volumes, engine, keeper
+from citadelle.clients.confined import labels
+from citadelle.clients.disk_volumes import COPY, ENGINE, SWITCH, Store, Survey
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
+from citadelle.model.topology.inventory import DISKS, kind_of, refusal
+from citadelle.model.topology.machine import Machine
+
+# What a disk must have beyond the files' bytes: blocks are whole, and the node writes on.
+MARGIN = 1.1
+REMOUNT = "montez-le, puis « invoke start » (disque perdu : « invoke disks.accept {} »)"
+
+
+@dataclass(frozen=True)
+class Move:
+    """A volume that is not where it should be. A WAL's ENGINE is among the data."""
+
+    volume: str
+    source: str
+    target: str
+
+    @property
+    def node(self) -> str:
+        """Whose it is."""
+        return node_of(self.volume)
+
+    def shown(self, place: str) -> str:
+        """Return one of its two places, in French."""
+        return place or ("avec les données" if is_wal(self.volume) else "stockage de Docker")
+
+
+def movable(cluster: Cluster, machine: Machine) -> list[str]:
+    """Return the volumes of a machine that may have a disk, each node's data first."""
+    nodes = (node for node in cluster.topology.places.nodes if node.machine == machine.name)
+    return [
+        f"{part}-{node.name}"
+        for node in nodes
+        for parts in DISKS.get(node.kind, {}).values()
+        for part in parts
+    ]
+
+
+def moves(cluster: Cluster, machine: Machine, places: Mapping[str, str]) -> list[Move]:
+    """Return those of a machine, whose volumes are at ``places``."""
+    wanted, found = paths(cluster.topology), []
+    for volume in movable(cluster, machine):
+        target = wanted.get(volume, ENGINE)
+        if volume in places:
+            if places[volume] != target or (is_wal(volume) and not target):
+                found.append(Move(volume, places[volume], target))
+        elif is_wal(volume) and target and f"data-{node_of(volume)}" in places:
+            found.append(Move(volume, ENGINE, target))
+    return found
+
+
+def pending(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Move, ...]:
+    """Return those of all machines but the ``silent`` ones."""
+    machines = (one for one in cluster.topology.machines if one.name not in silent)
+    found = engine.each(
+        machines, lambda m: moves(cluster, m, disk_volumes.store(cluster, m).places())
+    )
+    return tuple(move for own in found.values() for move in own)
+
+
+def absent(cluster: Cluster) -> dict[str, str]:
+    """Return, in French, the nodes whose volumes are on a disk that is not there."""
+    found = {}
+    for machine in cluster.topology.machines:
+        store = disk_volumes.store(cluster, machine)
+        for volume, place in missing(cluster, store).items():
+            node = node_of(volume)
+            where = f"le disque {place} ({machine.name}) n'est pas monté, ou n'a plus {volume}"
+            found[node] = f"{node} ne démarre pas : {where} ; {REMOUNT.format(node)}."
+    return found
+
+
+def missing(cluster: Cluster, store: Store) -> dict[str, str]:
+    """Return the volumes of a machine that have no folder at their place."""
+    own = movable(cluster, store.machine)
+    places = {volume: place for volume, place in store.places().items() if place and volume in own}
+    if not (places and keeper.image(store.cluster, store.machine)):
+        return {}
+    survey = cache(store.survey)
+    return {v: place for v, place in places.items() if v not in survey(place).folders}
+
+
+def check(cluster: Cluster) -> None:
+    """Raise CitadelleError with every reason not to put a volume where machines.yml says.
+
+    A machine that has no image yet is looked at later, before its volumes are made.
+    """
+    problems: list[str] = []
+    for machine in cluster.topology.machines:
+        store = disk_volumes.store(cluster, machine)
+        places = store.places()
+        moving = moves(cluster, machine, places)
+        new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - places.keys()
+        # Halfway, its disks say nothing: `up` finishes that first, and looks again.
+        halfway = any(volume.startswith(SWITCH) for volume in places)
+        if (moving or new) and not halfway and keeper.image(cluster.name, machine):
+            own = [*_obstacles(cluster, store, sorted(new), moving)]
+            problems += own or _cramped(cluster, store, moving)
+    _refuse(problems)
+
+
+def require(cluster: Cluster, store: Store, new: Iterable[str], moving: Sequence[Move]) -> None:
+    """Look again at the disks of some volumes, just before they are made or moved."""
+    _refuse([*_obstacles(cluster, store, new, moving)])
+
+
+def _refuse(problems: Sequence[str]) -> None:
+    if problems:
+        raise CitadelleError("\n".join(dict.fromkeys(problems)))
+
+
+def _obstacles(
+    cluster: Cluster, store: Store, new: Iterable[str], moving: Sequence[Move]
+) -> Iterator[str]:
+    wanted, survey = paths(cluster.topology), cache(store.survey)
+    for volume in (*new, *(move.volume for move in moving)):
+        if (path := wanted.get(volume)) and (reason := unfit(cluster, volume, path, survey(path))):
+            yield reason
+    for move in moving:
+        if move.source and move.volume not in survey(move.source).folders:
+            advice = REMOUNT.format(move.node)
+            yield f"{move.volume} est sur {move.source}, qui n'est pas monté : {advice}."
+
+
+def unfit(cluster: Cluster, volume: str, path: str, seen: Survey, *, own: bool = False) -> str:
+    """Return why a path cannot receive a volume; with ``own``, it may have it already."""
+    node = cluster.topology.places.node(node_of(volume))
+    if not seen.mounted:
+        text = "aucun disque n'y est monté ; il faut le point de montage lui-même (« findmnt »)"
+    elif seen.others:
+        text = f"il contient d'autres données ({', '.join(seen.others[:3])}) ; il le faut vide"
+    elif seen.folders.get(volume) and not own:
+        text = (
+            f"{cluster.name}/{volume} s'y trouve déjà, et n'est pas en service. Effacez ce dossier "
+            f"s'il est périmé ; si ce sont les bonnes données : « invoke disks.accept {node.name} »"
+        )
+    else:
+        return ""
+    return refusal(node.line, f"{node.name}, {path} sur {node.machine} : {text}")
+
+
+def _cramped(cluster: Cluster, store: Store, moving: Iterable[Move]) -> Iterator[str]:
+    """Yield the places that are too small for all that comes to them."""
+    needed: Counter[str] = Counter()
+    free = {}
+    for move in moving:
+        data, place, wal = f"data-{move.node}", move.target, is_wal(move.volume)
+        if wal and not place:
+            place = paths(cluster.topology).get(data, ENGINE)
+        source = (data, "/pgdata/pg_wal") if wal and not move.source else (move.volume, "")
+        copied, free[place] = store.measure_disk(place, COPY + move.volume)
+        needed[place] += int(store.measure(*source)[0] * MARGIN) - copied
+    for place, size in needed.items():
+        if size > free[place]:
+            yield (
+                f"{place or 'Stockage de Docker'} ({store.machine.name}) : {free[place] >> 20} Mio "
+                f"libres, {size >> 20} nécessaires. Faites de la place (« invoke disks.forget »)."
+            )
+
+
+def create(cluster: Cluster, machine: Machine, known: Collection[str]) -> None:
+    """Make the missing volumes of a machine that have a disk, and the gauges.
+
+    The WAL of data that exist gets an empty volume for now: PostgreSQL leaves it alone, and the
+    node's turn comes.
+    """
+    topology, store = cluster.topology, disk_volumes.store(cluster, machine)
+    _refuse_switch(name.removeprefix(store.name("")) for name in known)
+    wanted, bound = paths(topology), devices(topology)
+    own = (v for v in bound if topology.machine(node_of(v)) == machine)
+    if not (new := [v for v in own if store.name(v) not in known]):
+        return
+    require(cluster, store, new, [])
+    for volume in new:
+        if volume not in wanted:
+            engine.volumes.create(store.name(volume), labels(cluster), bound[volume])
+        else:
+            later = is_wal(volume) and store.name(f"data-{node_of(volume)}") in known
+            disk_volumes.add(cluster, machine, volume, ENGINE if later else wanted[volume])
+
+
+def _refuse_switch(volumes: Iterable[str]) -> None:
+    if begun := [v.removeprefix(SWITCH) for v in volumes if v.startswith(SWITCH)]:
+        raise CitadelleError(f"Le déplacement de {begun[0]} est inachevé : « invoke up » le finit.")
+
+
+def refuse_unfinished(cluster: Cluster, containers: Collection[str], *, wal: bool = True) -> None:
+    """Raise CitadelleError when new containers would not find the data of their node whole."""
+    nodes = {node for name in containers if kind_of(node := name.partition("-")[0]) in DISKS}
+    for machine in {*map(cluster.topology.machine, nodes)}:
+        places = disk_volumes.store(cluster, machine).places()
+        _refuse_switch(volume for volume in places if node_of(volume) in nodes)
+        for move in moves(cluster, machine, places):
+            if wal and move.node in containers and leaves_wal(move):
+                raise CitadelleError(
+                    f"Le WAL de {move.node} est encore sur {move.source} : « invoke up » le ramène."
+                )
+
+
+def leaves_wal(move: Move) -> bool:
+    """Tell whether the node's next containers would no longer mount the WAL that it uses."""
+    return is_wal(move.volume) and bool(move.source) and not move.target

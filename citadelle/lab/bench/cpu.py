@@ -1,0 +1,80 @@
+"""Processor time of the cluster's containers, from the kernel's own accounts.
+
+The files are read on the host: asking inside a container (docker exec) would add to the account.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, ssh
+from citadelle.model.topology import Topology
+from citadelle.model.topology.machine import Machine
+
+# Given a root and some processes, prints the time of each one's cgroup (µs): version 1, else 2.
+# One that cannot be read prints nothing: `read` counts the lines, and says why.
+READ = r"""
+root=$1; shift
+for pid; do
+  groups=$root/proc/$pid/cgroup
+  old=$(sed -n 's/^[0-9]*:\([^:]*cpuacct[^:]*\):/\1/p' "$groups")
+  if [ -n "$old" ]; then sed 's/^/cpu /; s/$/e-3/' "$root/sys/fs/cgroup/$old/cpuacct.usage"
+  else sed -n 's/^usage_usec/cpu/p' "$root/sys/fs/cgroup$(sed -n 's/^0:://p' "$groups")/cpu.stat"
+  fi
+done 2>/dev/null || true
+"""
+# What the table shows, in the order of the path; containers without the cluster's name.
+CLIENT, PLAIN = "client", "HAProxy simple"
+# A component's name is a key of bench.json; these are shown under another.
+LABELS = {"répartiteurs": "HAProxy"}
+
+
+def components(topology: Topology, leader: str) -> dict[str, tuple[str, ...]]:
+    """Return which containers make up each component, when this node is the primary."""
+    replicas = tuple(node for node in topology.pg if node != leader)
+    return {
+        CLIENT: ("bench",),
+        "PgBouncer": topology.pgbouncer,
+        "répartiteurs": topology.haproxy,
+        "passerelle": (f"{leader}-gw",),
+        "primaire": (leader,),
+        "réplicas": replicas,
+        "etcd": topology.etcd,
+    }
+
+
+def read(machine: Machine, pids: Sequence[int], root: str = "") -> list[float]:
+    """Return the time of these processes' containers since they started (µs)."""
+    said = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + READ)
+    found = [float(line[4:]) for line in said.splitlines() if line.startswith("cpu ")]
+    if len(found) != len(pids):
+        raise CitadelleError(
+            f"{machine.name} : le temps processeur des conteneurs ne se lit pas dans /proc et "
+            "/sys/fs/cgroup (hidepid, ou un conteneur a redémarré). « invoke stress » s'en passe."
+        )
+    return found
+
+
+class Meter:
+    """The accounts of every component, read before and after a measure."""
+
+    def __init__(self, topology: Topology, parts: Mapping[str, tuple[str, ...]]) -> None:
+        self.parts = parts
+        self.pids: dict[Machine, dict[str, int]] = {}
+        names = [name for some in parts.values() for name in some]
+        found = [engine.containers.get(topology.container(name)) for name in names]
+        if dead := [one.name for one in found if not one.running]:
+            raise CitadelleError(
+                f"Arrêtés : {', '.join(dead)}. La mesure demande un cluster entier."
+            )
+        for name, one in zip(names, found, strict=True):
+            self.pids.setdefault(topology.container(name).machine, {})[name] = one.pid
+
+    def read(self) -> dict[str, float]:
+        """Return the time of each component (µs)."""
+        used: dict[str, float] = {}
+        for machine, pids in self.pids.items():
+            used |= zip(pids, read(machine, [*pids.values()]), strict=True)
+        return {part: sum(used[name] for name in names) for part, names in self.parts.items()}

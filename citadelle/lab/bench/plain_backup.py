@@ -1,0 +1,48 @@
+"""The reference for backups: pgBackRest alone, from the primary's disk to a local folder."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined, Tmpfs, Volume, labels
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import images, render
+from citadelle.machines.data_volumes import DATA
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.disk_layout import WAL, wal
+
+# A folder that the image gives to pgBackRest's account.
+SCRATCH = "/var/lib/copies"
+COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
+BACKUP, RESTORE = ("--type=full", "backup"), (f"--pg1-path={SCRATCH}/restored", "restore")
+SECONDS = 24 * 3600
+
+
+@contextmanager
+def prepared(cluster: Cluster) -> Iterator[Callable[..., str]]:
+    """Yield what gives it an order; its repository and what it restored go with its container."""
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    name = topology.container(f"{leader}-bench")
+    mounts = [Volume(f"{cluster.name}_data-{leader}", DATA, read_only=True), Volume("", SCRATCH)]
+    mounts += [Volume(volume, WAL, read_only=True) for volume in wal(topology, leader)]
+    network = f"container:{topology.container(f'{leader}-net')}"
+    values = {"key": secrets.token_hex(), "processes": min(max(os.cpu_count() or 2, 2), 8)}
+    text = render.template("bench/pgbackrest.conf.j2", s=cluster.settings, **values)
+    Confined(
+        images.name(topology, "pg"),
+        network,
+        "pgbackrest",
+        mounts=[*mounts, Tmpfs()],
+        environment={"PGHOST": "@citadelle"},
+        labels=labels(cluster, copy=""),
+    ).detach(name, "sleep", str(SECONDS))
+    try:
+        engine.execute(name, "sh", "-c", f"cat > {SCRATCH}/pgbackrest.conf", stdin=text.encode())
+        engine.execute(name, *COMMAND, "stanza-create")
+        yield lambda *words: engine.execute(name, *COMMAND, *words, seconds=SECONDS)
+    finally:
+        engine.containers.remove(name)

@@ -1,0 +1,141 @@
+"""Backup and restoration against plain pgBackRest and `pg_basebackup`, in the same run."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TypeVar
+
+import psycopg
+
+from citadelle.backup import backups, repository
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import connect, engine, pgbackrest, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.deploy import images
+from citadelle.lab import restore_drill
+from citadelle.lab.bench import plain_backup
+from citadelle.lab.bench.result import Measure
+from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
+from citadelle.lab.load import mixed_verdict
+from citadelle.machines import data_volumes
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.restore import target
+from citadelle.recovery.restore.copies import RESTORED
+
+DATA = Workload("données du cluster", "Mo/s")
+BACKUP, RESTORE = Workload("sauvegarde", "Mo/s"), Workload("restauration", "Mo/s")
+MEMORY, WAL = Workload("plus gros processus", "Mio"), Workload("WAL du chargement", "Mo/s")
+PLAIN, OURS = "pgBackRest seul", "invoke backup"
+POSITION = "SELECT pg_current_wal_lsn() - '0/0'"
+# Autovacuum would rewrite it during one of the measures.
+CREATE = "CREATE TABLE citadelle_bench (n int, texte text) WITH (autovacuum_enabled = off)"
+T = TypeVar("T")
+# The fastest copy that there is: from a replica's disk, by its own socket, kept nowhere.
+REFERENCE = "pg_basebackup"
+BASE = (
+    "pg_basebackup --host=/run/postgresql --port=$1 --username=$2 --format=tar --pgdata=- "
+    "--wal-method=none --checkpoint=fast > /dev/null"
+)
+BASE_SECONDS = 3600
+# A row with its header, 32 letters and a number.
+ROW_BYTES = 65
+FILL = "INSERT INTO citadelle_bench SELECT n, md5(n::text) FROM generate_series(1, %s) AS n"
+DROP = "DROP TABLE IF EXISTS citadelle_bench"
+
+
+def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
+    """Measure all ``rounds`` times, with so many megabytes more in the cluster.
+
+    Raises:
+        CitadelleError: when there is no repository, no replica or no room.
+    """
+    backups.require(cluster.topology)
+    if min(megabytes, rounds) < 1:
+        raise CitadelleError("--backup et --rounds : au moins 1.")
+    steps, replica = Steps(), _replica(cluster)
+    with _filled(cluster, megabytes, steps) as measures:
+        for number in range(1, rounds + 1):
+            with steps.step(f"Tour {number}/{rounds}"):
+                rates = _round(cluster, replica)
+            measures += [Measure(w.name, path, number, rate, None, {}) for w, path, rate in rates]
+    saved = repository.read(pgbackrest.state(cluster.topology)).backups[-1]
+    paths = tuple(Path(name, "", 1) for name in (REFERENCE, OURS, RESTORE.name))
+    sizes = f"{saved.size / 1e6:.0f} Mo, {saved.stored / 1e6:.0f} au dépôt"
+    workloads = (DATA, BACKUP, RESTORE, MEMORY, WAL)
+    measures.sort(key=lambda one: [w.name for w in workloads].index(one.workload))
+    return BenchPlan(f"Sauvegarde et restauration ({sizes})", workloads, paths, 0, rounds), measures
+
+
+def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
+    """Return each figure; the first path of a workload is its reference."""
+    s, container = cluster.settings, cluster.topology.container(replica)
+    copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
+    base, _ = _timed(lambda: engine.execute(container, *copy, seconds=BASE_SECONDS))
+    with plain_backup.prepared(cluster) as plain:
+        plain_saved, _ = _timed(lambda: plain(*plain_backup.BACKUP))
+        plain_restored, _ = _timed(lambda: plain(*plain_backup.RESTORE))
+    saved, backup = _timed(lambda: backups.take(cluster, "full", lambda _: None))
+    with restore_drill.apart(cluster) as trial:
+        plan, steps = target.plan(trial.source), Steps()
+        started, _ = _timed(lambda: trial.start(plan))
+        restore = trial.wait(steps)
+    # Without the replay of WAL, which the reference does not do.
+    restored = started + dict(steps.durations)[RESTORED]
+    seconds = (
+        *((DATA, REFERENCE, base), (DATA, OURS, saved), (DATA, RESTORE.name, restored)),
+        *((BACKUP, PLAIN, plain_saved), (BACKUP, OURS, saved)),
+        *((RESTORE, PLAIN, plain_restored), (RESTORE, "invoke restore", restored)),
+    )
+    return [
+        *((workload, path, plan["size"] / 1e6 / took) for workload, path, took in seconds),
+        (MEMORY, OURS, backup["peak_kib"] / 1024),
+        (MEMORY, "invoke restore", restore["peak_kib"] / 1024),
+    ]
+
+
+def _replica(cluster: Cluster) -> str:
+    """Return one that streams: backups are taken from there too."""
+    members = Patroni(cluster).members()
+    if found := [m.name for m in members if m.role != "leader" and m.state == "streaming"]:
+        return found[-1]
+    raise CitadelleError("Aucun réplica ne suit le primaire : voir « invoke status ».")
+
+
+def _timed(work: Callable[[], T]) -> tuple[float, T]:
+    start = time.monotonic()
+    result = work()
+    return time.monotonic() - start, result
+
+
+@contextmanager
+def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Measure]]:
+    """Load so much, yield how fast its WAL was written and archived, and drop it."""
+    needed = 3 * megabytes * 1_000_000  # the table, its WAL, and some room left
+    for node in cluster.pg:
+        image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
+        data_volumes.refuse_full(
+            image, f"{cluster.name}_data-{node}", needed, "Prenez moins de Mo."
+        )
+    try:
+        with connect.connection(cluster, "pooled") as connection:
+            connection.execute(DROP)
+            connection.execute(CREATE)
+            before, rows = connection.execute(POSITION).fetchall(), megabytes * 10**6 // ROW_BYTES
+            with steps.step("Chargement, puis archivage de son WAL"):
+                written, _ = _timed(lambda: connection.execute(FILL, [rows]))
+                wal = float(connection.execute(POSITION).fetchall()[0][0] - before[0][0]) / 1e6
+                late, _ = _timed(lambda: backups.flush(cluster))
+        with steps.step("Réplicas à jour, pages écrites"):
+            if problems := mixed_verdict.replication(cluster):
+                raise CitadelleError(problems[0])
+            postgres.checkpoint(cluster.topology, Patroni(cluster).require_leader())
+        took = {"écrit": written, "archivé": written + late}
+        yield [Measure(WAL.name, path, 1, wal / one, None, {}) for path, one in took.items()]
+    except psycopg.Error as error:
+        raise CitadelleError(f"Table d'essai : {str(error).strip()}") from None
+    finally:
+        with suppress(psycopg.Error), connect.connection(cluster, "pooled") as connection:
+            connection.execute(DROP)

@@ -1,0 +1,64 @@
+"""Every fault, in the order of the report; and those that fit in every verification."""
+
+from __future__ import annotations
+
+from citadelle.base.errors import CitadelleError
+from citadelle.lab.faults import drills
+from citadelle.lab.faults.catalogue import (
+    etcd,
+    network,
+    planned,
+    pods,
+    pressure,
+    processes,
+    proxies,
+    replicas,
+    stalls,
+    storage,
+)
+from citadelle.lab.faults.fault import Fault
+
+FAULTS: tuple[Fault, ...] = (
+    *planned.FAULTS,
+    *processes.FAULTS,
+    *pods.FAULTS,
+    *network.FAULTS,
+    *etcd.FAULTS,
+    *proxies.FAULTS,
+    *storage.FAULTS,
+    *stalls.FAULTS,
+    *replicas.FAULTS,
+    *pressure.FAULTS,
+    *drills.FAULTS,
+)
+# One of each kind, all together in less than ten minutes; the zombie and the partition are the
+# dangerous ones, the others the frequent ones, and the last must change nothing. What the lost
+# quorum shows too is not there: a dead etcd member (it kills two), a primary without etcd (it has
+# to demote itself); nor a killed Patroni, which is succeeded as its pod is.
+SHORT = (
+    "bascule-planifiee",
+    "postgres-tue",
+    "pod-gele",
+    "pod-tue",
+    "pod-arrete",
+    "pod-isole",
+    "etcd-quorum-perdu",
+    "repartiteur-tue",
+    "pgbouncer-tue",
+    "passerelle-tuee",
+    "primaire-saccade",
+)
+
+
+def named(*names: str) -> tuple[Fault, ...]:
+    """Return the faults of these names, in the order of the report.
+
+    Raises:
+        CitadelleError: when a name is no fault's.
+    """
+    known = [fault.name for fault in FAULTS]
+    if unknown := [name for name in names if name not in known]:
+        raise CitadelleError(
+            f"Panne inconnue : {', '.join(unknown)} (« invoke chaos.list » les montre)."
+        )
+    return tuple(fault for fault in FAULTS if fault.name in names)

@@ -1,0 +1,117 @@
+"""Faults of etcd: a member, its leader together with the primary, the quorum, a lost disk."""
+
+from __future__ import annotations
+
+from citadelle.apply.nodes import etcd_member
+from citadelle.base.progress import wait_until
+from citadelle.clients.etcd import Etcd
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.containers import pod
+from citadelle.lab.faults.fault import SUCCESSION_SECONDS, Fault, Field
+from citadelle.lab.faults.loads import IN_FLIGHT
+from citadelle.model.cluster import Cluster
+
+# Its own counter of etcd's, by its Prometheus name.
+LEARNER = "etcd_server_is_learner"
+# An election (2 s without heartbeat, config/etcd/etcd.yml.j2) and Patroni's next rounds.
+MEMBER_SECONDS = 10.0
+# etcd's own election comes first: once or twice its timeout (config/etcd/etcd.yml.j2).
+ELECTION_SECONDS = 4.0
+# Target: of both together.
+BOTH_GAP_SECONDS = 5.0
+# Beyond Patroni's retry_timeout, below PgBouncer's query_wait_timeout (60 s): clients wait.
+QUORUM_SECONDS = 20.0
+
+
+def _kill_member(field: Field) -> None:
+    containers.kill(field, field.etcd_leader)
+
+
+def _kill_both(field: Field) -> None:
+    containers.kill(field, *pod(field.primary), field.etcd_leader)
+
+
+def _kill_quorum(field: Field) -> None:
+    containers.kill(field, field.etcd_leader, field.etcd_followers[0])
+
+
+def _wipe(field: Field) -> None:
+    node = field.etcd_followers[0]
+    containers.kill(field, node)
+    field.wiped.add(node)
+    etcd_member.wipe(field.cluster, node)
+
+
+def rejoin(field: Field) -> None:
+    """Bring back every member that was wiped; one that has data and a vote is only started."""
+    for node in sorted(field.wiped):
+        # Not through the member itself: a learner answers, but not about members.
+        others = [other for other in field.cluster.etcd if other not in field.wiped]
+        if etcd_member.has_data(field.cluster, node):
+            etcd_member.start_as(field.cluster, node, "new", field.cluster.etcd)
+            containers.revive(field)
+            if not _learns(field.cluster, node):
+                continue
+        etcd_member.replace(field.cluster, node, etcd_member.root(field.cluster, others))
+
+
+def _learns(cluster: Cluster, node: str) -> bool:
+    """Tell whether an earlier return stopped before the member got its vote."""
+    client = Etcd(cluster, (node,))
+
+    def silent() -> str | None:
+        return None if client.counter(node, LEARNER) is not None else "muet"
+
+    wait_until(silent, node, etcd_member.MEMBER_SECONDS, f"Voir « invoke logs --node {node} ».")
+    return client.counter(node, LEARNER) == 1
+
+
+FAULTS = (
+    Fault(
+        name="etcd-membre-tue",
+        title="Membre d'etcd tué (son leader)",
+        what="Le leader etcd tué (-9), c'est le pire des trois membres ; absent dix secondes.",
+        inject=_kill_member,
+        restore=containers.revive,
+        expectation="Pas de bascule : les deux autres élisent un leader, et Patroni passe à eux.",
+        hold_seconds=MEMBER_SECONDS,
+        promotes=False,
+        max_gap_seconds=2,
+        max_pooled_errors=IN_FLIGHT,
+    ),
+    Fault(
+        name="etcd-chef-et-primaire-tues",
+        title="Leader etcd et pod du primaire tués ensemble",
+        what="Les deux tués (-9) d'un coup ; absents douze secondes.",
+        inject=_kill_both,
+        restore=containers.revive,
+        expectation="Comme le pod tué, une fois qu'etcd s'est donné un autre leader.",
+        hold_seconds=SUCCESSION_SECONDS + ELECTION_SECONDS,
+        max_gap_seconds=BOTH_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="etcd-quorum-perdu",
+        title="Quorum d'etcd perdu, puis revenu",
+        what="Deux membres sur trois tués (-9), dont le leader, puis relancés.",
+        inject=_kill_quorum,
+        restore=containers.revive,
+        expectation="Le primaire se rétrograde : aucune écriture tant que le quorum manque.",
+        hold_seconds=QUORUM_SECONDS,
+        promotes=True,
+    ),
+    Fault(
+        name="etcd-membre-efface",
+        title="Membre d'etcd effacé, puis revenu au quorum",
+        what="Un suiveur tué, ses données effacées ; le quorum l'oublie, puis le reprend.",
+        inject=_wipe,
+        restore=rejoin,
+        expectation="Pas de bascule : le membre recopie ses données, authentification comprise.",
+        hold_seconds=MEMBER_SECONDS,
+        promotes=False,
+        max_gap_seconds=2,
+        max_pooled_errors=IN_FLIGHT,
+    ),
+)

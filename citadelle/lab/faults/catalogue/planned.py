@@ -1,0 +1,53 @@
+"""What is done on purpose, and must cost no pooled client an error."""
+
+from __future__ import annotations
+
+from citadelle.apply import executor
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan.rollout import Scope
+from citadelle.apply.switchover import switchover
+from citadelle.base.progress import Steps
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+
+# Targets: of the switchover, and of each machine of a roll.
+PLANNED_GAP_SECONDS = 3.0
+
+
+def _switch_over(field: Field) -> None:
+    outcome = switchover.run(field.cluster, Steps())
+    field.notes += [outcome.problem] if outcome.problem else []
+
+
+def _roll(field: Field) -> None:
+    executor.run(roll := Roll(field.cluster), Scope(force=True))
+    field.notes += roll.notes
+
+
+FAULTS = (
+    Fault(
+        name="bascule-planifiee",
+        title="Bascule planifiée",
+        what="« invoke switchover » vers le réplica synchrone.",
+        inject=_switch_over,
+        restore=containers.revive,
+        expectation="Les clients du pooler attendent un instant et ne voient aucune erreur.",
+        max_gap_seconds=PLANNED_GAP_SECONDS,
+        max_pooled_errors=0,
+        promotes=True,
+        succeeded=False,
+    ),
+    Fault(
+        name="redemarrage-tournant",
+        title="Redémarrage tournant de tous les nœuds",
+        what="« invoke roll » : etcd, réplicas, primaire après bascule, HAProxy, PgBouncer.",
+        inject=_roll,
+        restore=containers.revive,
+        expectation="Chaque nœud ne coûte qu'une attente aux clients du pooler, sans erreur.",
+        deadline_seconds=REBUILD_SECONDS,
+        max_gap_seconds=PLANNED_GAP_SECONDS,
+        max_pooled_errors=0,
+        promotes=True,
+        succeeded=False,
+    ),
+)

@@ -1,0 +1,96 @@
+"""Faults of a whole machine: the primary's pod frozen, killed or stopped."""
+
+from __future__ import annotations
+
+from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.containers import pod
+from citadelle.lab.faults.fault import (
+    KILLED_GAP_SECONDS,
+    SILENT_GAP_SECONDS,
+    SUCCESSION_SECONDS,
+    Fault,
+    Field,
+)
+from citadelle.lab.faults.loads import IN_FLIGHT
+
+# Target: the lease, an election, a promotion.
+LEASE_GAP_SECONDS = 25.0
+# How long a stopped machine stays away: the standby serves, the replicas follow it.
+AWAY_SECONDS = 10.0
+
+
+def _pause(field: Field) -> None:
+    containers.pause(field, *pod(field.primary))
+
+
+def _kill(field: Field) -> None:
+    containers.kill(field, *pod(field.primary))
+
+
+def _kill_unwatched(field: Field) -> None:
+    field.touched.add(field.standby)
+    field.frozen.add(field.standby)
+    processes.freeze_succession(field.container(field.standby))
+    _kill(field)
+
+
+def _stop(field: Field) -> None:
+    """PostgreSQL first: Patroni needs its gateway to hand over."""
+    for name in pod(field.primary):
+        containers.stop(field, name)
+
+
+FAULTS = (
+    Fault(
+        name="pod-gele",
+        title="Pod du primaire figé, puis réveillé",
+        what="Tous les processus du pod gelés ; au réveil, l'ancien se croit encore primaire.",
+        inject=_pause,
+        restore=containers.revive,
+        expectation="Un seul primaire : l'ancien, réveillé, ne peut rien acquitter.",
+        hold_seconds=SUCCESSION_SECONDS,
+        max_gap_seconds=SILENT_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="pod-tue",
+        title="Pod du primaire tué (-9)",
+        what="Patroni, PostgreSQL et passerelle tués ; le pod reste absent huit secondes.",
+        inject=_kill,
+        restore=containers.revive,
+        expectation="Le réplica synchrone lui succède aussitôt.",
+        hold_seconds=SUCCESSION_SECONDS,
+        max_gap_seconds=KILLED_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="guetteur-fige",
+        title="Agent de failover figé, puis pod du primaire tué (-9)",
+        what="SIGSTOP du programme qui surveille le primaire, puis la même mort.",
+        inject=_kill_unwatched,
+        restore=containers.revive,
+        expectation="Le bail décide, comme sans agent de failover.",
+        hold_seconds=SUCCESSION_SECONDS,
+        leased=True,
+        max_gap_seconds=LEASE_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=False,
+    ),
+    Fault(
+        name="pod-arrete",
+        title="Pod du primaire arrêté proprement",
+        what="Arrêt normal du nœud : Patroni arrête PostgreSQL et rend le verrou.",
+        inject=_stop,
+        restore=containers.revive,
+        expectation="Le réplica est promu dès l'arrêt, sans attendre le bail.",
+        hold_seconds=AWAY_SECONDS,
+        max_gap_seconds=5,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+    ),
+)

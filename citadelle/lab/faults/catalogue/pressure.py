@@ -1,0 +1,121 @@
+"""What slows a primary down and must never cost it its place; for ten minutes: `--duration 600`."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import confined, engine, postgres
+from citadelle.clients.confined import Confined
+from citadelle.lab.faults import processes
+from citadelle.lab.faults.fault import Fault, Field
+
+HOLD_SECONDS = 45.0
+# Busy loops for each of the machine's cores; they end by themselves should nobody end them.
+LOOPS = 2
+LOOP_SECONDS = 3600
+# The primary is stopped for so long, so often: less than the patience of whoever succeeds it.
+STOP_SECONDS = 1.5
+STOP_EVERY_SECONDS = 10.0
+# A few hundred megabytes of WAL each time, and a checkpoint while they are written.
+BULK_EVERY_SECONDS = 5.0
+BULK = """
+CREATE TABLE IF NOT EXISTS public.citadelle_bulk (t text);
+INSERT INTO public.citadelle_bulk SELECT repeat(md5(n::text), 10) FROM generate_series(1, 500000) n;
+CHECKPOINT;
+DROP TABLE public.citadelle_bulk;"""
+
+
+def _saturate(field: Field, containers: int = LOOPS, each: int = 1) -> None:
+    loop = Confined(field.image, labels=confined.labels(field.cluster, chaos="loop"))
+    for _ in range(containers * (os.cpu_count() or 1)):
+        loop.spawn(
+            "timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait"
+        )
+
+
+def calm(field: Field) -> None:
+    """End every busy loop."""
+    engine.containers.remove(*engine.names("container", cluster=field.cluster.name, chaos="loop"))
+
+
+def _stutter(field: Field) -> None:
+    container = field.container(field.primary)
+    _repeat(field, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS))
+
+
+def _write(field: Field) -> None:
+    topology, node = field.cluster.topology, field.primary
+    _repeat(field, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
+
+
+def _repeat(field: Field, seconds: float, action: Callable[[], object]) -> None:
+    """Do something again and again beside the load, until the fault is undone."""
+    over = threading.Event()
+
+    def work() -> None:
+        try:
+            while not over.wait(seconds):
+                action()
+        except CitadelleError as error:
+            field.notes.append(f"interrompu : {error}")
+
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    field.endings += [over.set, thread.join]
+
+
+def _end(field: Field) -> None:
+    for end in field.endings:
+        end()
+
+
+FAULTS = (
+    Fault(
+        name="processeur-sature",
+        title="Processeurs saturés",
+        what="Deux boucles sans fin par cœur, à côté du cluster.",
+        inject=_saturate,
+        restore=calm,
+        expectation="Pas de bascule : tout ralentit, le primaire reste.",
+        hold_seconds=HOLD_SECONDS,
+        promotes=False,
+        succeeded=False,
+    ),
+    Fault(
+        name="processeur-affame",
+        title="Processeurs affamés",
+        what="Dix-huit boucles sans fin par cœur, dans six conteneurs par cœur.",
+        inject=lambda field: _saturate(field, containers=6, each=3),
+        restore=calm,
+        expectation="Pas de bascule, aucune session coupée.",
+        hold_seconds=HOLD_SECONDS,
+        max_pooled_errors=0,
+        promotes=False,
+        succeeded=False,
+    ),
+    Fault(
+        name="primaire-saccade",
+        title="Primaire figé une seconde et demie, toutes les dix secondes",
+        what="Patroni et PostgreSQL du primaire figés puis réveillés, encore et encore.",
+        inject=_stutter,
+        restore=_end,
+        expectation="Pas de bascule : chaque silence est plus court que la patience du réplica.",
+        hold_seconds=2.5 * STOP_EVERY_SECONDS,
+        promotes=False,
+        succeeded=False,
+    ),
+    Fault(
+        name="ecritures-en-masse",
+        title="Écritures en masse et points de contrôle",
+        what="Des centaines de Mio de WAL et un point de contrôle, toutes les cinq secondes.",
+        inject=_write,
+        restore=_end,
+        expectation="Pas de bascule : les commits attendent leur tour.",
+        hold_seconds=HOLD_SECONDS,
+        promotes=False,
+        succeeded=False,
+    ),
+)

@@ -1,0 +1,91 @@
+"""Faults of PostgreSQL's and Patroni's processes, on the primary."""
+
+from __future__ import annotations
+
+from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.fault import (
+    KILLED_GAP_SECONDS,
+    SILENT_GAP_SECONDS,
+    SUCCESSION_SECONDS,
+    Fault,
+    Field,
+)
+from citadelle.lab.faults.loads import IN_FLIGHT
+
+# A container that ends and starts again, a Patroni that loads and takes a round, a PostgreSQL
+# that recovers: never less, and the same node may then take its own lock again.
+RESTART_SECONDS = 1.0
+
+
+def _kill_postgres(field: Field) -> None:
+    processes.kill_postmaster(field.container(field.primary))
+
+
+def _kill_patroni(field: Field) -> None:
+    field.touched.add(field.primary)
+    processes.kill_patroni(field.container(field.primary))
+
+
+def _orphan_postgres(field: Field) -> None:
+    containers.stop_init(field, field.primary)
+    processes.kill_patroni(field.container(field.primary))
+
+
+def _freeze_patroni(field: Field) -> None:
+    field.touched.add(field.primary)
+    field.frozen.add(field.primary)
+    processes.freeze_patroni(field.container(field.primary))
+
+
+FAULTS = (
+    Fault(
+        name="postgres-tue",
+        title="PostgreSQL tué (-9) sur le primaire",
+        what="kill -9 du processus père de PostgreSQL ; Patroni reste en vie.",
+        inject=_kill_postgres,
+        restore=containers.revive,
+        expectation="Patroni rend le verrou au tour suivant, le réplica synchrone est promu.",
+        max_gap_seconds=4,
+        max_pooled_errors=IN_FLIGHT,
+    ),
+    Fault(
+        name="patroni-tue",
+        title="Patroni tué (-9) sur le primaire",
+        what="kill -9 du démon ; le conteneur finit avec lui, PostgreSQL compris, et redémarre.",
+        inject=_kill_patroni,
+        restore=containers.revive,
+        expectation="Le réplica lui succède avant qu'il revienne, sinon il reprend sa place.",
+        max_gap_seconds=KILLED_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        min_gap_seconds=RESTART_SECONDS,
+    ),
+    Fault(
+        name="patroni-tue-postgres-vivant",
+        title="Patroni tué (-9), PostgreSQL laissé en vie",
+        what="init du conteneur arrêté (SIGSTOP), puis kill -9 du démon : PostgreSQL orphelin.",
+        inject=_orphan_postgres,
+        restore=containers.revive,
+        expectation="Le réplica lui succède ; l'orphelin n'acquitte plus rien.",
+        hold_seconds=SUCCESSION_SECONDS,
+        max_gap_seconds=KILLED_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+        watched=True,
+    ),
+    Fault(
+        name="patroni-gele",
+        title="Patroni figé, puis réveillé",
+        what="SIGSTOP du démon, PostgreSQL continue ; SIGCONT seize secondes plus tard.",
+        inject=_freeze_patroni,
+        restore=containers.revive,
+        expectation="Le réplica lui succède ; au réveil, l'ancien passe par pg_rewind.",
+        # It still commits: it is waited for as an overloaded one is.
+        hold_seconds=2 * SUCCESSION_SECONDS,
+        max_gap_seconds=SILENT_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+        watched=True,
+    ),
+)

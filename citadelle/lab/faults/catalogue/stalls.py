@@ -1,0 +1,132 @@
+"""A primary whose Patroni looks well while nobody is served; a reader in a promotion's way."""
+
+from __future__ import annotations
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine, postgres
+from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Fault, Field
+from citadelle.machines.data_volumes import PGDATA
+
+STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
+# While a lease on the next segments is held (fcntl(2)), opening one for writing blocks, with the
+# lock that every commit needs. The kernel ends it after 45 s (lease-break-time).
+LEASE = """
+import fcntl, os, signal, sys, time
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+for path in sys.argv[1:]:
+    made = os.open(path, os.O_WRONLY | os.O_CREAT, 0o640)
+    os.posix_fallocate(made, 0, 16 << 20)
+    os.close(made)
+    try:
+        fcntl.fcntl(os.open(path, os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_RDLCK)
+    except BlockingIOError:
+        pass
+if not os.fork():
+    os.closerange(0, 3)
+    time.sleep(600)
+"""
+LEASE_HOLDER = ("/usr/bin/python3", "-X", "lease", "-c")
+NEXT = "SELECT pg_walfile_name(pg_current_wal_lsn() + (n << 24)) FROM generate_series(1, 4) n"
+TABLE = "public.citadelle_report"
+READ = f"BEGIN; LOCK {TABLE} IN ACCESS SHARE MODE; SELECT pg_sleep(240)"
+LOCKS = "SELECT granted FROM pg_locks WHERE relation = to_regclass('public.citadelle_report')"
+
+
+def _in_background(field: Field, node: str, sql: str) -> None:
+    argv = (*postgres.psql_argv(field.cluster.topology), f"--command={sql}")
+    engine.spawn(field.container(node), *argv)
+
+
+def _block_wal(field: Field) -> None:
+    field.touched.add(field.primary)
+    names = postgres.run_sql(field.cluster.topology, field.primary, NEXT).split()
+    paths = (f"{PGDATA}/pg_wal/{name}" for name in names)
+    engine.execute(field.container(field.primary), *LEASE_HOLDER, LEASE, *paths)
+    _in_background(field, field.primary, "SELECT pg_switch_wal()")
+
+
+def _freeze_postmaster(field: Field) -> None:
+    field.touched.add(field.primary)
+    script = processes.POSTMASTER.replace("KILL", "STOP")
+    engine.execute(field.container(field.primary), "sh", "-c", script)
+
+
+def _freeze_gateway(field: Field) -> None:
+    containers.pause(field, f"{field.primary}-gw")
+
+
+def unblock(field: Field) -> None:
+    """End the leases, and wake PostgreSQL."""
+    for container in map(field.container, sorted(field.touched)):
+        processes.each(container, f"^{' '.join(LEASE_HOLDER)}", "kill", needed=False)
+        processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
+
+
+def hold_replay(field: Field) -> None:
+    """Have a reader of the synchronous standby keep a lock that replay waits for."""
+    topology = field.cluster.topology
+
+    def until(sql: str, wanted: str) -> None:
+        def missing() -> str | None:
+            return None if wanted in postgres.run_sql(topology, field.standby, sql) else sql
+
+        wait_until(missing, "Rejeu retenu par un lecteur", READY_SECONDS)
+
+    postgres.run_sql(topology, field.primary, f"CREATE TABLE IF NOT EXISTS {TABLE} ()")
+    until(f"SELECT to_regclass('{TABLE}') IS NOT NULL", "t")
+    _in_background(field, field.standby, READ)
+    until(LOCKS, "t")
+    postgres.run_sql(topology, field.primary, f"DROP TABLE {TABLE}")
+    until(LOCKS, "f")
+
+
+def _kill_behind_reader(field: Field) -> None:
+    hold_replay(field)
+    containers.kill(field, *containers.pod(field.primary))
+
+
+STALLS = (
+    ("wal-bloque", "WAL du primaire bloqué", "Toute écriture du WAL attend.", _block_wal, unblock),
+    (
+        "postmaster-fige",
+        "Processus père de PostgreSQL figé",
+        "SIGSTOP : les sessions ouvertes continuent, aucune ne s'ouvre plus.",
+        _freeze_postmaster,
+        unblock,
+    ),
+    (
+        "passerelle-figee",
+        "Passerelle du primaire figée",
+        "Aucun client ne passe, et Patroni renouvelle son bail.",
+        _freeze_gateway,
+        containers.revive,
+    ),
+)
+FAULTS = (
+    *(
+        Fault(
+            *stall,
+            expectation="Son moniteur le dit bloqué ; le réplica synchrone lui succède.",
+            hold_seconds=HOLD_SECONDS,
+            deadline_seconds=REBUILD_SECONDS,
+            max_gap_seconds=STALL_GAP_SECONDS,
+            promotes=True,
+            succeeded=True,
+        )
+        for stall in STALLS
+    ),
+    Fault(
+        name="rapport-bloquant",
+        title="Pod du primaire tué pendant qu'un rapport retient le rejeu",
+        what="Un lecteur du réplica synchrone garde un verrou que le rejeu attend.",
+        inject=_kill_behind_reader,
+        restore=containers.revive,
+        expectation="Le rapport est arrêté ; la promotion ne l'attend pas.",
+        hold_seconds=SUCCESSION_SECONDS,
+        deadline_seconds=REBUILD_SECONDS,
+        max_gap_seconds=3,
+        promotes=True,
+        succeeded=True,
+    ),
+)

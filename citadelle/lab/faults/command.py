@@ -1,0 +1,87 @@
+"""`invoke chaos.run`: faults on the cluster of the home, and their report whatever happens."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from citadelle.base import pages
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console, plain
+from citadelle.base.workspace import SITE
+from citadelle.lab.faults import cleanup, report, watch
+from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
+from citadelle.lab.faults.fault import Fault
+from citadelle.lab.faults.outcome import Outcome
+from citadelle.lab.faults.run import campaign
+from citadelle.lab.faults.soak import Soak
+from citadelle.lab.load.mixed_databases import SIMPLE, Profile
+from citadelle.model.cluster import Cluster
+from citadelle.observe.operations import dr_state
+
+
+def chosen(names: str, *, everything: bool) -> tuple[Fault, ...]:
+    """Return the faults of a comma-separated list, all of them, or the short set.
+
+    Raises:
+        CitadelleError: for a name that is no fault's, or for both choices at once.
+    """
+    wanted = [name.strip() for name in names.split(",") if name.strip()]
+    if wanted and everything:
+        raise CitadelleError("--all ou --fault, pas les deux.")
+    return FAULTS if everything else named(*(wanted or SHORT))
+
+
+def play(
+    cluster: Cluster,
+    faults: Iterable[Fault],
+    runs: int,
+    hold: float | None,
+    profile: Profile = SIMPLE,
+    soak: Soak | None = None,
+) -> bool:
+    """Play the faults, ``runs`` times over; return whether all were survived.
+
+    The report holds what was seen so far even when a fault ends the whole.
+    """
+    dr_state.refuse(cluster.home, "Provoquer des pannes")
+    if runs < 1 or (hold is not None and hold <= 0):
+        raise CitadelleError("--runs et --duration doivent être positifs.")
+    outcomes: list[Outcome] = []
+
+    def seen(outcome: Outcome) -> None:
+        outcomes.append(outcome := soak.after(outcome) if soak else outcome)
+        for problem in outcome.problems():
+            console.print(f"    [red]✘[/] {plain(problem)}")
+
+    try:
+        turns = faults if runs == 1 else [*faults] * runs
+        campaign(cluster, turns, seen, hold, profile, soak.loading if soak else None)
+        if soak:
+            outcomes[-1] = soak.end(outcomes[-1])
+    finally:
+        if outcomes:
+            report.show(outcomes)
+            page = report.write(cluster.topology, outcomes)
+            if cluster.topology.several:
+                page = pages.keep(page, outcomes[0].fault.name)
+            console.print(f"Rapport : {page.relative_to(SITE)}")
+            _clear(cluster)
+    return report.survived(outcomes)
+
+
+def restore(cluster: Cluster) -> bool:
+    """Undo whatever a fault may have left; return whether all of it is undone."""
+    dr_state.refuse(cluster.home, "Tout remettre en état")
+    problems = cleanup.everything(cluster)
+    for problem in problems:
+        console.print(f"[red]✘[/] {plain(problem)}")
+    if not problems:
+        console.print("Plus aucune panne provoquée. « invoke status » dit si le cluster est sain.")
+    return not problems
+
+
+def _clear(cluster: Cluster) -> None:
+    try:
+        watch.clear(cluster)
+    except CitadelleError as error:
+        console.print(f"La table citadelle_watch reste : {plain(str(error))}")

@@ -1,0 +1,114 @@
+"""A fault that strikes during another one, or during a backup, a roll or a long batch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+
+from citadelle.apply import executor, readiness
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan.rollout import Scope
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import connect
+from citadelle.lab.faults import containers
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.run import let_pass
+
+# What needs no healthy standby, nor the repository, to be provoked.
+SECOND = (
+    *("postgres-tue", "patroni-tue", "pod-tue", "pod-gele", "pod-arrete", "pod-isole"),
+    *("primaire-sans-etcd", "etcd-quorum-perdu", "passerelle-tuee"),
+)
+SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');"
+
+
+def _in_background(field: Field, work: Callable[[], object]) -> None:
+    """The second fault may end it with an error, as long as the cluster heals by itself."""
+    pool = ThreadPoolExecutor(1)
+    task = pool.submit(work)
+    pool.shutdown(wait=False)
+
+    def end() -> None:
+        try:
+            task.result()
+        except CitadelleError as error:
+            field.notes.append(f"opération interrompue : {error}")
+
+    field.endings.append(end)
+
+
+def _backup(field: Field) -> None:
+    _in_background(field, partial(backups.take, field.cluster, "full", lambda _: None))
+
+
+def _roll(field: Field) -> None:
+    scope = Scope(force=True, node=field.standby)
+    _in_background(field, partial(executor.run, Roll(field.cluster), scope))
+
+
+def _batch(field: Field) -> None:
+    """With a replica that restarts, and so waits for it."""
+    batch = connect.connection(field.cluster, "rw")
+    field.endings.append(batch.close)
+    batch.execute(f"BEGIN; {SAVEPOINT * 100}".encode())
+    containers.stop(field, _last_replica(field))
+    containers.revive(field)
+
+
+def _last_replica(field: Field) -> str:
+    return [node for node in field.cluster.pg if node != field.primary][-1]
+
+
+def _end(field: Field) -> None:
+    containers.revive(field)
+    while field.endings:
+        field.endings.pop()()
+
+
+def _first(name: str, title: str, inject: Callable[[Field], None], seconds: float) -> Fault:
+    return Fault(name, title, "", inject, _end, "", hold_seconds=seconds)
+
+
+# The second strikes after their ``hold_seconds``.
+FIRST = (
+    _first("roll", "pendant le roll d'un réplica", _roll, 8),
+    _first("long-lot", "pendant un lot de cent savepoints", _batch, 10),
+    _first("synchrone-tue", "sans réplica synchrone", lambda f: containers.kill(f, f.standby), 5),
+    _first(
+        "replica-tue", "sans son dernier réplica", lambda f: containers.kill(f, _last_replica(f)), 5
+    ),
+)
+WITH_REPOSITORY = (
+    _first("sauvegarde", "pendant une sauvegarde", _backup, 4),
+    _first("depot-tue", "sans dépôt", lambda f: containers.kill(f, *f.cluster.topology.backup), 15),
+)
+
+
+def overlap(first: Fault, second: Fault) -> Fault:
+    """Return both as one fault, to be played once; who is promoted, and how fast, is left open."""
+    undo = ExitStack()
+
+    def inject(field: Field) -> None:
+        earlier = Field(field.cluster)
+        earlier.notes = field.notes
+        undo.callback(first.restore, earlier)
+        first.inject(earlier)
+        let_pass(first.hold_seconds, first.title)
+        readiness.wait_primary(field.cluster)
+        undo.callback(second.restore, field)
+        second.inject(field)
+
+    return Fault(
+        name=f"{first.name}+{second.name}",
+        title=f"{second.title}, {first.title}",
+        what=second.what,
+        inject=inject,
+        restore=lambda _: undo.close(),
+        expectation="Aucune écriture acquittée perdue, un seul primaire, retour à la santé.",
+        hold_seconds=second.hold_seconds,
+        leased=second.leased,
+        deadline_seconds=2 * REBUILD_SECONDS,
+    )

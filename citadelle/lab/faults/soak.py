@@ -1,0 +1,114 @@
+"""Random faults for a while, alone and in pairs; the same seed gives the same order."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import re
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from uuid import UUID
+
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.progress import Steps, console
+from citadelle.clients import engine
+from citadelle.lab import restore_drill
+from citadelle.lab.faults import drills, pairs
+from citadelle.lab.faults.catalogue import FAULTS, planned
+from citadelle.lab.faults.fault import Fault
+from citadelle.lab.faults.loads import Loads, loading
+from citadelle.lab.faults.outcome import Outcome
+from citadelle.lab.load.primary import Primary
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.restore import target
+
+# Not what takes an operator: planned changes, and the loss of the preferred site.
+UNAIDED = tuple(fault for fault in FAULTS if fault not in (*planned.FAULTS, drills.SITE))
+# After these, one replica has to be copied.
+DAMAGING = ("replica-efface", "replica-abime")
+# The monitor's decision, and the end of Patroni's copy.
+COPIED = re.compile("réparation : (restauration|copie)|replica has been created using")
+
+
+def draw(
+    faults: Sequence[Fault], seed: int, seconds: float, *, repository: bool = True
+) -> Iterator[Fault]:
+    """Yield faults until the time is over, each once before any comes again, then a pair.
+
+    Without their targets: these are medians, which `chaos.run --runs 5` judges.
+    """
+    end = time.monotonic() + seconds
+
+    def shuffled(some: Sequence[Fault]) -> Iterator[Fault]:
+        order = random.Random(seed)  # noqa: S311  # to be played again
+        while some:
+            yield from order.sample(some, len(some))
+
+    first = shuffled((*pairs.FIRST, *(pairs.WITH_REPOSITORY if repository else ())))
+    both = map(pairs.overlap, first, shuffled([one for one in faults if one.name in pairs.SECOND]))
+    for alone in shuffled(faults):
+        for fault in (alone, *itertools.islice(both, 1)):
+            yield replace(fault, max_gap_seconds=None, max_pooled_errors=None)
+            if time.monotonic() > end:
+                return
+
+
+class Soak:
+    """The checks of a soak beyond those of each fault; the ledger's rows stay until its end."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        # By run, the last sequence of each client.
+        self.runs: dict[UUID, dict[int, int]] = {}
+        # How many rows each had when it ended.
+        self.present: dict[UUID, int] = {}
+
+    @contextmanager
+    def loading(self) -> Iterator[Loads]:
+        """Run the loads of one fault."""
+        with loading(self.cluster, erase=not self.cluster.topology.backup) as loads:
+            yield loads
+        for load in (loads.pooled, loads.direct):
+            self.runs[load.run] = load.ledger.sent()
+            self.present[load.run] = load.result.verdict.kept + load.result.verdict.doubt_present
+
+    def after(self, outcome: Outcome) -> Outcome:
+        """Return it with an incident if a sound node was overwritten."""
+        topology, name = self.cluster.topology, outcome.fault.name
+        logs = {n: engine.logs(topology.container(n), outcome.started) for n in topology.pg}
+        copied = [node for node, log in logs.items() if COPIED.search(log)]
+        if len(copied) <= (name in DAMAGING or (name == "wal-recycle" and not topology.backup)):
+            return outcome
+        incident = f"un nœud sain a été écrasé par une copie ({', '.join(copied)})"
+        return replace(outcome, incidents=(*outcome.incidents, incident))
+
+    def end(self, last: Outcome) -> Outcome:
+        """Return the last outcome with what a restore holds of the whole ledger."""
+        try:
+            note = self._restore() if self.cluster.topology.backup else "pas de dépôt"
+        except CitadelleError as error:
+            return replace(last, incidents=(*last.incidents, f"restauration finale : {error}"))
+        console.print(f"Restauration finale : {note}.")
+        return replace(last, notes=(*last.notes, f"restauration finale : {note}"))
+
+    def _restore(self) -> str:
+        """Compare it with the primary, whose rows were checked after each fault."""
+        backups.flush_whole(self.cluster)
+        total = 0
+        with restore_drill.apart(self.cluster) as copy, closing(Primary(self.cluster)) as primary:
+            copy.start(target.plan(copy.source, fallback=False))
+            copy.wait(Steps())
+            for run in self.runs:
+                rows = restore_drill.rows(copy, run)
+                if wrong := len(rows ^ {*primary.rows(run)}) or max(
+                    self.present[run] - len(rows), 0
+                ):
+                    raise CitadelleError(f"{quantity(wrong, 'écriture')} d'écart (run {run})")
+                total += len(rows)
+            for run, sent in self.runs.items():
+                primary.erase(run, sent)
+        return f"toutes les écritures acquittées y sont ({quantity(total, 'écriture')})"

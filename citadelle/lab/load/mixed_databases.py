@@ -1,0 +1,114 @@
+"""The workload's two databases: added as `invoke db.add` does, and dropped at the end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
+from typing import Any
+
+from citadelle.apply import executor
+from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.plan import planner
+from citadelle.base import lock
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import connect, postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.variables import WORKLOAD_DATABASES, Secret
+from citadelle.observe import status
+from citadelle.observe.operations import dr_state
+
+REPORTS, BATCHES = WORKLOAD_DATABASES
+NAMES = " et ".join(WORKLOAD_DATABASES)
+# With POOLING=strict, what stands for a session on 5000 and on 5001.
+THROUGH_POOLER = {"rw": "pooled_session", "ro": "pooled_ro"}
+
+OperatorLock = Callable[[], AbstractContextManager[object]]
+
+
+@dataclass(frozen=True)
+class Databases:
+    """A cluster that has them, and the password of each one's role."""
+
+    cluster: Cluster
+    passwords: Mapping[str, Secret]
+
+    def parameters(self, database: str | None, service: str) -> dict[str, Any]:
+        """Return libpq's parameters for one of them, or for the application's (None)."""
+        cluster = self.cluster
+        if cluster.settings.pooling == "strict":
+            service = THROUGH_POOLER.get(service, service)
+        if database:
+            cluster = cluster.with_settings(
+                app_database=database, app_user=database, app_password=self.passwords[database]
+            )
+        return connect.parameters(cluster, service)
+
+
+# What provides a load's databases; the simple profile has none of its own.
+Profile = AbstractContextManager[Databases | None]
+SIMPLE: Profile = nullcontext()
+
+
+@contextmanager
+def provisioned(cluster: Cluster, operator_lock: OperatorLock = nullcontext) -> Iterator[Databases]:
+    """Have them while the block lasts; those that a killed run left are taken over.
+
+    They stand in ``.env`` meanwhile, and the lock is free: `invoke roll` may run, and keeps them.
+
+    Raises:
+        CitadelleError: with nothing touched, when the cluster is not healthy, changes are pending
+            or PgBouncer has no connections for two more databases.
+    """
+    with lock.held(cluster.home.build / "mixte.lock", "charge mixte"):
+        try:
+            with operator_lock(), Steps().step(f"Ajout de {NAMES}, le temps de la charge"):
+                added = _add(cluster)
+            yield added
+        finally:
+            _remove(cluster, operator_lock)
+
+
+def _add(cluster: Cluster) -> Databases:
+    status.health(cluster).require()
+    cluster = _declare(cluster, WORKLOAD_DATABASES)
+    leader = Patroni(cluster).require_leader()
+    passwords = {name: Secret(env.draw()) for name in WORKLOAD_DATABASES}
+    for role, password in passwords.items():
+        accounts.give_password(cluster.topology, leader, role, password.reveal())
+    return Databases(cluster, passwords)
+
+
+def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
+    """Drop them; a cluster that cannot do so now must not hide what the run showed."""
+    try:
+        cluster = Cluster.load(cluster.home)
+        if {*WORKLOAD_DATABASES}.isdisjoint(cluster.settings.extra_databases):
+            return
+        with operator_lock(), Steps().step(f"Suppression de {NAMES}"):
+            leader = Patroni(cluster).require_leader()
+            cluster = _declare(cluster, ())
+            drop = "DROP DATABASE IF EXISTS {0} WITH (FORCE); DROP ROLE IF EXISTS {0};\n"
+            sql = "".join(map(drop.format, WORKLOAD_DATABASES))
+            # DROP DATABASE waits for a checkpoint.
+            postgres.run_sql(cluster.topology, leader, sql, seconds=postgres.CHECKPOINT_SECONDS)
+    except CitadelleError as error:
+        console.print(
+            f"[yellow]⚠[/] {NAMES} restent : {plain(str(error))}\nEnsuite, « invoke stress "
+            "--profile mixte --duration 1 » les supprime."
+        )
+
+
+def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
+    """Put these beside the operator's databases, by a reload; return the cluster as it is then."""
+    dr_state.refuse(cluster.home, "Changer les bases de la charge mixte")
+    planner.refuse_pending(cluster)
+    others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
+    env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})
+    cluster = Cluster.load(cluster.home)
+    executor.online(Roll(cluster))
+    return cluster

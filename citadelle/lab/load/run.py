@@ -1,0 +1,104 @@
+"""`invoke stress`, and the same load around a fault: ``with running(...) as load``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.pages import REPORTS
+from citadelle.base.progress import console
+from citadelle.clients import connect
+from citadelle.lab.load import live, report
+from citadelle.lab.load.ledger import Ledger
+from citadelle.lab.load.load import Load
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.mixed_databases import SIMPLE, Profile
+from citadelle.lab.load.mixed_workload import beside
+from citadelle.lab.load.primary import Primary
+from citadelle.lab.load.session import PerRequest, Pooled
+from citadelle.lab.load.verdict import Verdict, compare
+from citadelle.lab.load.worker import Entrance
+from citadelle.model.cluster import Cluster
+
+
+@contextmanager
+def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator[Load]:
+    """Run the load while the body lasts, then compare the ledger: ``load.result`` is ready.
+
+    The run may end before the body, by its plan; it is stopped at the end of the body in any
+    case. What is kept on disk and in the table is removed unless writes are lost or invented;
+    without ``erase``, the table keeps its rows until a later run finds them old.
+
+    Raises:
+        CitadelleError: when the cluster takes no write at the start, or the plan's entrance is
+            closed to applications.
+    """
+    _refuse_closed(cluster, plan)
+    primary = Primary(cluster)
+    primary.prepare()
+    load = Load(plan, Ledger(cluster.home.build / "stress", plan.threads))
+    entrance = _entrance(cluster, load)
+    try:
+        load.start(entrance)
+        yield load
+    finally:
+        try:
+            load.end()
+        finally:
+            entrance.close()
+        load.conclude(_verdict(primary, load, erase=erase))
+
+
+def main(
+    cluster: Cluster, plan: LoadPlan, reports: Path = REPORTS, profile: Profile = SIMPLE
+) -> int:
+    """Run, show the run as it goes, write reports/stress.html and .json; return the exit code.
+
+    1 when writes are lost or invented, a threshold is exceeded or nothing succeeded. Ctrl-C ends
+    the load, not the command: what was seen so far is compared and reported.
+    """
+    console.print(report.describe(plan))
+    _refuse_closed(cluster, plan)
+    with profile as databases, beside(databases) as workload, running(cluster, plan) as load:
+        try:
+            live.follow(load)
+        except KeyboardInterrupt:
+            load.stop()
+            console.print("Interrompu : voici les résultats jusqu'ici.")
+        console.print("Comparaison des écritures acquittées au primaire…")
+    result = replace(load.result, mixed=workload.report) if workload else load.result
+    report.show(result)
+    report.write(result, cluster.topology, reports)
+    console.print(f"Rapport : {reports.name}/stress.html et stress.json")
+    return 1 if result.problems() else 0
+
+
+def _refuse_closed(cluster: Cluster, plan: LoadPlan) -> None:
+    if cluster.settings.pooling == "strict" and plan.path != "pooled":
+        raise CitadelleError("POOLING=strict : seul --path pooled est ouvert aux applications.")
+
+
+def _entrance(cluster: Cluster, load: Load) -> Entrance:
+    parameters = connect.parameters(cluster, load.plan.service)
+    if not load.plan.kept:
+        return PerRequest(parameters, load.expired)
+    return Pooled(parameters, load.expired, load.plan, load.recorder.refused, load.pace.over)
+
+
+def _verdict(primary: Primary, load: Load, *, erase: bool) -> Verdict:
+    """Compare, then clear what is of no further use; what cannot be done is in the verdict."""
+    verdict = Verdict()
+    try:
+        verdict = compare(load.ledger.entries(), primary.rows(load.run))
+        if verdict.clean:
+            if erase:
+                primary.erase(load.run, load.ledger.sent())
+            load.ledger.remove()
+    except CitadelleError as error:
+        return replace(verdict, problem=str(error))
+    finally:
+        primary.close()
+    return verdict

@@ -1,0 +1,191 @@
+"""`invoke drill.restore`: is the last backup any good? What would be lost, and how long it takes.
+
+Clients write, with the ledger of what was acknowledged to them. At a moment that nobody prepared
+the cluster is given up in thought: the repository as it is then must give everything back, but for
+the last seconds.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, field
+from datetime import UTC, datetime
+from uuid import UUID
+
+from citadelle.backup import backups, repository
+from citadelle.base import pages
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import decimal, duration, quantity
+from citadelle.base.pages import REPORTS, Head
+from citadelle.base.progress import Steps
+from citadelle.clients import engine, pgbackrest
+from citadelle.clients.confined import labels
+from citadelle.lab.load.ledger import Entry, WriteOutcome
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.primary import Primary
+from citadelle.lab.load.run import running
+from citadelle.machines.data_volumes import PGDATA
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.restore import target
+from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
+
+# Few clients, slowly: the cluster serves meanwhile.
+LOAD = LoadPlan(threads=2, rate=50)
+# Tables and indexes by their content, as their owners; it looks into every database.
+AMCHECK = ("--all", "--install-missing", "--jobs=2")
+CHECK_SECONDS = 7 * 24 * 3600
+SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
+ROWS = "SELECT client, sequence FROM public.citadelle_ledger WHERE run ="
+
+
+@dataclass
+class Drill:
+    """One drill; ``problems`` are in French, empty when everything is there and sound."""
+
+    moment: datetime
+    acknowledged: int
+    loss_seconds: float = 0.0
+    size: int = 0
+    durations: list[tuple[str, float]] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+
+    @property
+    def serving_seconds(self) -> float:
+        """From the order to a database that serves."""
+        return sum(seconds for title, seconds in self.durations if title in (RESTORED, REPLAYED))
+
+
+@dataclass(frozen=True)
+class Written:
+    """What was acknowledged to clients up to the moment when the cluster is given up."""
+
+    run: UUID
+    moment: datetime
+    entries: Sequence[Entry]
+    # The last sequence of each client.
+    sent: dict[int, int]
+
+
+def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) -> Drill:
+    """Do all of it in a place that reaches nothing, and remove it.
+
+    Clients write for longer than archives may be late, unless a duration is given.
+
+    Raises:
+        CitadelleError: when there is no repository, no room, or the cluster takes no writes.
+    """
+    backups.require(cluster.topology)
+    bound = cluster.settings.backup_archive_seconds
+    with apart(cluster) as copy:
+        written = _write(cluster, steps, writing_seconds or 1.5 * bound)
+        drill = Drill(written.moment, len(written.entries))
+        try:
+            _restore(copy, written, drill, steps)
+        except CitadelleError as error:
+            drill.problems.append(str(error))
+    drill.durations = steps.durations
+    pgbackrest.drilled(cluster.topology, drill.moment, drill.serving_seconds, drill.problems)
+    _erase(cluster, written)
+    return drill
+
+
+@contextlib.contextmanager
+def apart(cluster: Cluster) -> Iterator[Copy]:
+    """Yield an empty place for a copy that reaches nothing, and remove it."""
+    topology = cluster.topology
+    name = f"{topology.backup[0]}-trial"
+    volume = topology.there(f"{cluster.name}_{name}", name)
+    copy = Copy(cluster, topology.container(name), volume)
+    if not (known := pgbackrest.state(topology)["backups"]):
+        raise CitadelleError("Aucune sauvegarde : « invoke backup » en prend une.")
+    copy.source.prepare(Steps())
+    copy.remove()
+    engine.volumes.create(copy.volume, labels(cluster))
+    try:
+        copy.refuse_full(known[-1]["size"], "Le cluster écrit sur le même disque.")
+        yield copy
+    finally:
+        copy.remove()
+
+
+def _erase(cluster: Cluster, written: Written) -> None:
+    """Clear the application's table; a primary that is gone keeps the rows for a week."""
+    primary = Primary(cluster)
+    with contextlib.suppress(CitadelleError), contextlib.closing(primary):
+        primary.erase(written.run, written.sent)
+
+
+def _write(cluster: Cluster, steps: Steps, seconds: float) -> Written:
+    title = f"Écritures pendant {duration(seconds)}"
+    # What would erase them may be archived before the copy is made, and come back too.
+    with steps.step(title), running(cluster, LOAD, erase=False) as load:
+        load.wait(seconds)
+        moment = datetime.now(UTC)
+        load.ledger.flush()
+        sent = [e for e in load.ledger.entries() if e.outcome == WriteOutcome.ACKNOWLEDGED]
+        entries = [e for e in sent if e.at <= moment.timestamp()]
+        return Written(load.run, moment, entries, load.ledger.sent())
+
+
+def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
+    """Bring the data back, and note in the drill what they lack."""
+    s = copy.cluster.settings
+    copy.start(target.plan(copy.source, fallback=False))
+    copy.wait(steps)
+    with steps.step("Chaque écriture acquittée est cherchée"):
+        last = _last(copy)
+        drill.loss_seconds = max(0.0, drill.moment.timestamp() - last)
+        drill.size = int(copy.sql(SIZE))
+        drill.problems += _missing(written.entries, rows(copy, written.run))
+        drill.problems += _late(drill.loss_seconds, s.backup_archive_seconds)
+    with steps.step("Tables et index relus (pg_amcheck)"):
+        where = ("--host=/run/postgresql", f"--port={s.pg_port}", f"--username={s.postgres_user}")
+        engine.execute(copy.name, f"{s.pg_bin}/pg_amcheck", *where, *AMCHECK, seconds=CHECK_SECONDS)
+    with steps.step("Somme de contrôle de chaque page (pg_checksums)"):
+        copy.stop()
+        copy.run(f"{s.pg_bin}/pg_checksums", "--check", f"--pgdata={PGDATA}", seconds=CHECK_SECONDS)
+
+
+def _last(copy: Copy) -> float:
+    """Return when what came back ends: with the backup itself if nothing came after it."""
+    if last := copy.last_write():
+        return last.timestamp()
+    state = pgbackrest.state(copy.cluster.topology)
+    return repository.read(state).backups[-1].stop.timestamp()
+
+
+def rows(copy: Copy, run: UUID) -> set[tuple[int, int]]:
+    """Return the writes of a run that the copy has, read as the application."""
+    s = copy.cluster.settings
+    said = copy.sql(f"{ROWS} '{run}';", s.app_database, s.app_user)
+    return {(int(a), int(b)) for a, b in (line.split("|") for line in said.splitlines() if line)}
+
+
+def _missing(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[str]:
+    """Yield what a client was told is written before its last write that came back, and did not.
+
+    By their order, not by the time: two machines have two clocks.
+    """
+    last = dict(sorted(rows))
+    lost = sum(
+        (e.client, e.sequence) not in rows and e.sequence < last.get(e.client, 0) for e in entries
+    )
+    if lost:
+        yield f"perdu au milieu de ce qui est revenu : {quantity(lost, 'écriture acquittée')}"
+
+
+def _late(loss: float, bound: int) -> Iterator[str]:
+    """Yield that more would be lost than .env allows, twice its bound: WAL also has to travel."""
+    if loss > 2 * bound:
+        yield f"{decimal(loss)} s d'écritures perdues ; BACKUP_ARCHIVE_SECONDS en promet {bound}"
+
+
+def write(cluster: Cluster, drill: Drill) -> None:
+    """Write reports/restauration.html, and its JSON."""
+    good = f"Tout est revenu, sauf les {decimal(drill.loss_seconds)} dernières secondes."
+    verdict = "Cette sauvegarde ne rend pas tout." if drill.problems else good
+    head = Head("restauration", drill.moment, not drill.problems, verdict, cluster.name)
+    page = pages.render("lab/templates/restore_drill.html.j2", head, drill=drill)
+    content = asdict(drill) | {"serving_seconds": drill.serving_seconds}
+    pages.write(REPORTS, "restauration", page, content)

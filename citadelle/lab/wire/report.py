@@ -1,0 +1,152 @@
+"""What the captures prove, for people: a table, and one page that prints and needs no network."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import groupby
+from pathlib import Path
+
+from rich.table import Table
+
+from citadelle.base import pages, progress
+from citadelle.base.numbers import count, quantity, size
+from citadelle.base.pages import Head
+from citadelle.lab.wire import picture
+from citadelle.lab.wire.judgement import Judgement, Kind
+from citadelle.lab.wire.summary import Row
+from citadelle.lab.wire.verdict import Result
+
+STEM = "wire"
+# Alerts are part of a scenario with wrong passwords; the other kinds need no reader's attention.
+NOTEWORTHY = (Kind.UNFINISHED, Kind.REFUSED, Kind.UNANSWERED)
+
+
+def table(result: Result) -> Table:
+    """Return one line per flow of the table, and one for all that is in no flow."""
+    numbers = ("Port", "Flux", "Octets")
+    columns = ("De → vers", "Réseau", *numbers, "TLS", "Verdict")
+    grid = progress.table("Ce qui circule", *columns, numbers=numbers)
+    for row in result.rows:
+        ends = f"{row.flow.source} → {row.flow.target}"
+        cells = (str(row.number), str(row.streams), size(row.size), encryption(row))
+        grid.add_row(ends, row.flow.network, *cells, _verdict(result, row))
+    if strangers := [v for v in result.streams if v.place.flow is None]:
+        total = sum(v.bytes_up + v.bytes_down for v in strangers)
+        cells = ("", str(len(strangers)), size(total), "")
+        grid.add_row("hors de la table", "", *cells, "[red]✘ interdit[/]")
+    return grid
+
+
+def _verdict(result: Result, row: Row) -> str:
+    if row.faulty:
+        return f"[red]✘ {row.faulty} en faute[/]"
+    if row.exercised:
+        return "[green]✔[/]"
+    return "[red]✘ non exercé[/]" if row.flow in result.expected else "non exercé"
+
+
+def encryption(row: Row) -> str:
+    """Return what a flow's streams negotiated, on one line."""
+    suites = [re.sub("^TLS_|_SHA[0-9]+$", "", name) for name in row.suites]
+    parts = [", ".join(v.removeprefix("TLS ") for v in row.versions), ", ".join(suites)]
+    parts += [f"({row.late} déjà ouverts)"] if row.late else []
+    return " ".join(part for part in parts if part)
+
+
+@dataclass(frozen=True)
+class Pair:
+    """Two machines that talked, over one port."""
+
+    network: str
+    source: str
+    target: str
+    port: int
+    streams: int
+    size: int
+    faulty: int
+
+
+def pairs(streams: Sequence[Judgement]) -> list[Pair]:
+    """Return who talked to whom, node by node."""
+
+    def key(v: Judgement) -> tuple[str, str, str, int]:
+        return v.place.network, v.place.source.name, v.place.target.name, v.place.port
+
+    groups = ((k, list(group)) for k, group in groupby(sorted(streams, key=key), key))
+    return [
+        Pair(
+            *k,
+            len(group),
+            sum(v.bytes_up + v.bytes_down for v in group),
+            sum(bool(v.problems) for v in group),
+        )
+        for k, group in groups
+    ]
+
+
+def verdict(result: Result) -> str:
+    """Return in a sentence what the captures prove."""
+    if result.problems:
+        return f"La preuve n'est pas faite : {quantity(len(result.problems), 'constat')}."
+    streams = f"{count(len(result.streams))} flux TCP, tous dans la table des flux"
+    return f"{streams} ; aucun octet hors de TLS, aucun canari lisible."
+
+
+def page(
+    result: Result,
+    steps: Sequence[tuple[str, float]],
+    versions: Mapping[str, str],
+    date: datetime,
+) -> str:
+    """Return the report as one HTML page."""
+    head = Head(
+        title="ce qui circule sur les réseaux",
+        date=date,
+        kept=not result.problems,
+        verdict=verdict(result),
+        cluster=result.cluster,
+    )
+    return pages.render(
+        "lab/templates/wire.html.j2",
+        head,
+        result=result,
+        faulty=[v for v in result.streams if v.problems],
+        noteworthy=[v for v in result.streams if v.alerts or v.kind in NOTEWORTHY],
+        pairs=pairs(result.streams),
+        panels=picture.panels(result.streams),
+        width=picture.WIDTH,
+        box_width=picture.BOX_WIDTH,
+        steps=steps,
+        versions=versions,
+        size=size,
+        encryption=encryption,
+        clock=clock,
+    )
+
+
+def clock(seconds: float) -> str:
+    """Return the time of day (UTC) of a moment given in seconds since 1970."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%H:%M:%S")
+
+
+def write(
+    result: Result,
+    steps: Sequence[tuple[str, float]],
+    directory: Path,
+    versions: Mapping[str, str] | None = None,
+) -> None:
+    """Write the page and the JSON.
+
+    ``steps`` are the scenario's, with their durations in seconds; ``versions`` what ran, by name.
+    """
+    date = datetime.now(UTC)
+    content = {
+        "date": date.isoformat(timespec="seconds"),
+        "versions": dict(versions or {}),
+        "steps": [{"title": title, "seconds": round(seconds, 1)} for title, seconds in steps],
+        **result.as_json(),
+    }
+    pages.write(directory, STEM, page(result, steps, versions or {}, date), content)

@@ -1,0 +1,226 @@
+"""What happens while the wire is watched: every kind of conversation that the cluster has."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import httpx
+import psycopg
+from psycopg import sql
+
+from citadelle.apply import readiness
+from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import connect, https
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.credentials import PATRONI_USER
+from citadelle.observe import alerts
+
+# Whose use is in the audit trail, the canary with it.
+TABLE = "public.citadelle_temoin"
+SWITCHOVER_SECONDS = 60.0
+REBUILD_SECONDS = 120.0
+# A statement to cancel starts in milliseconds and ends by its own timeout otherwise.
+BUSY_SECONDS = 5.0
+WRONG_PASSWORD = "mot-de-passe-volontairement-faux"  # noqa: S105  # wrong on purpose
+
+
+@dataclass
+class Scenario:
+    """The conversations, in order; ``canaries`` gathers what must never be seen in clear."""
+
+    cluster: Cluster
+    canary: str
+    canaries: dict[str, bytes] = field(default_factory=dict)
+
+    def run(self, steps: Steps) -> None:
+        """Play everything; raise CitadelleError at the first thing that does not go through."""
+        for title, play in self._scenes():
+            with steps.step(title), _as_operator_error(title):
+                play()
+
+    def _scenes(self) -> tuple[tuple[str, Callable[[], None]], ...]:
+        return (
+            ("Écritures et lectures par chaque entrée", self.every_entrance),
+            ("Lecture directe dans un pod", self.direct),
+            ("Mots de passe faux sur chaque port", self.wrong_passwords),
+            ("Annulation de requêtes", self.cancels),
+            ("Pages d'administration", self.pages),
+            ("Alerte envoyée", self.alert),
+            ("Configuration partagée de Patroni modifiée, puis remise", self.patch),
+            ("Compaction d'etcd", self.compaction),
+            ("WAL archivé, sauvegarde", self.backup),
+            ("Réplica reconstruit depuis rien", self.rebuild),
+            ("Bascule planifiée", self.switchover),
+            ("Écritures et lectures après la bascule", self.every_entrance),
+        )
+
+    def every_entrance(self) -> None:
+        """Write and read rows that hold the canary, by each host of each service."""
+        for service in ("rw", "pooled", "ro", "pooled_ro"):
+            for options in self._each_host(service):
+                with psycopg.connect(**options, autocommit=True) as connection:
+                    self._write(connection) if service in ("rw", "pooled") else None
+                    connection.execute(self._statement())
+
+    def direct(self) -> None:
+        """Read as the operator's measures do, past the load balancers."""
+        s = self.cluster.settings
+        for node in self.cluster.pg:
+            address = str(self.cluster.topology.address(node, "pg"))
+            options = connect.parameters(self.cluster, "rw")
+            options |= {"host": node, "hostaddr": address, "port": str(s.pg_port)}
+            with psycopg.connect(**options) as connection:
+                connection.execute(self._statement())
+
+    def wrong_passwords(self) -> None:
+        """Fail to enter, everywhere: refusals travel too."""
+        for service in ("rw", "ro", "pooled", "pooled_ro"):
+            for options in self._each_host(service):
+                with contextlib.suppress(psycopg.OperationalError):
+                    psycopg.connect(**options | {"password": WRONG_PASSWORD}).close()
+                    raise CitadelleError(f"Un mot de passe faux est entré par « {service} ».")
+        with contextlib.suppress(CitadelleError):
+            Etcd(self.cluster).login(PATRONI_USER, WRONG_PASSWORD)
+        patroni = Patroni(self.cluster)
+        patroni.request(
+            self.cluster.pg[0], "POST", "/reload", auth=(patroni.auth[0], WRONG_PASSWORD)
+        )
+        self._browse(WRONG_PASSWORD)
+
+    def cancels(self) -> None:
+        """Cancel a statement by each entrance, as older clients do in clear, then under TLS."""
+        for service in ("rw", "pooled", "ro", "pooled_ro"):
+            for options in self._each_host(service):
+                with psycopg.connect(**options, autocommit=True) as connection:
+                    self._cancel(connection, connection.cancel)
+                    self._cancel(connection, partial(connection.cancel_safe, timeout=BUSY_SECONDS))
+
+    def pages(self) -> None:
+        """Read the page of each load balancer, and that of the supervision."""
+        self._browse()
+
+    def alert(self) -> None:
+        """Tell the house of one, by mail and by its webhook."""
+        if refused := [way for way, taken in alerts.trial(self.cluster).items() if not taken]:
+            raise CitadelleError(f"Alerte refusée : {', '.join(refused)}.")
+
+    def patch(self) -> None:
+        """Change what every member reads, and put it back."""
+        patroni = Patroni(self.cluster)
+        leader = patroni.require_leader()
+        key = "maximum_lag_on_failover"
+        before = patroni.request(leader, "GET", "/config").json()[key]
+        for value in (before + 1, before):
+            answer = patroni.request(
+                leader, "PATCH", "/config", body={key: value}, auth=patroni.auth
+            )
+            answer.raise_for_status()
+
+    def compaction(self) -> None:
+        """Log in as both users, and compact as root."""
+        s = self.cluster.settings
+        etcd = Etcd(self.cluster)
+        etcd.login(PATRONI_USER, s.etcd_patroni_password.reveal())
+        self.canaries["jeton etcd de patroni"] = etcd.token.encode()
+        etcd.login("root", s.etcd_root_password.reveal())
+        self.canaries["jeton etcd de root"] = etcd.token.encode()
+        revision = etcd.call("/kv/range", {"key": "AA=="})["header"]["revision"]
+        etcd.call("/kv/compaction", {"revision": revision})
+
+    def backup(self) -> None:
+        """Send WAL to the repository, and have it read a PostgreSQL."""
+        if self.cluster.topology.backup:
+            backups.flush(self.cluster)
+            backups.take(self.cluster, "incr", lambda _: None)
+
+    def rebuild(self) -> None:
+        """Wipe one replica that is not synchronous, and wait until it follows again."""
+        patroni = Patroni(self.cluster)
+        node = next(m.name for m in patroni.members() if m.role == "replica")
+        before = self._system_start(patroni, node)
+        answer = patroni.request(
+            node, "POST", "/reinitialize", body={"force": True}, auth=patroni.auth
+        )
+        answer.raise_for_status()
+
+        def missing() -> str | None:
+            states = {m.name: m.state for m in patroni.members()}
+            if states.get(node) != "streaming":
+                return states.get(node, "absent")
+            return (
+                None if self._system_start(patroni, node) not in ("", before) else "ancien serveur"
+            )
+
+        wait_until(missing, f"Reconstruction de {node}", REBUILD_SECONDS)
+
+    def switchover(self) -> None:
+        """Give the leadership to the synchronous standby."""
+        patroni = Patroni(self.cluster)
+        leader = patroni.require_leader()
+        target = next(m.name for m in patroni.members() if m.role == "sync_standby")
+        body = {"leader": leader, "candidate": target}
+        answer = patroni.request(
+            leader, "POST", "/switchover", body=body, auth=patroni.auth, seconds=SWITCHOVER_SECONDS
+        )
+        answer.raise_for_status()
+        readiness.wait_settled(self.cluster)
+
+    def _each_host(self, service: str) -> Iterator[dict[str, Any]]:
+        """Yield the parameters of one service, one host at a time."""
+        options = connect.parameters(self.cluster, service)
+        hosts, ports = options["host"].split(","), options["port"].split(",")
+        for host, port in zip(hosts, ports, strict=True):
+            yield options | {"host": host, "port": port}
+
+    def _write(self, connection: psycopg.Connection[Any]) -> None:
+        table = sql.Identifier(*TABLE.split("."))
+        connection.execute(sql.SQL("CREATE TABLE IF NOT EXISTS {} (texte text)").format(table))
+        connection.execute(sql.SQL("INSERT INTO {} VALUES (%s)").format(table), [self.canary])
+
+    def _statement(self) -> sql.Composed:
+        """Return a statement whose very text holds the canary."""
+        return sql.SQL("SELECT {} AS texte").format(sql.Literal(self.canary))
+
+    def _cancel(self, connection: psycopg.Connection[Any], cancel: Callable[[], None]) -> None:
+        connection.execute("SET statement_timeout = '2s'")
+        connection.pgconn.send_query(b"SELECT pg_sleep(30)")
+        cancel()
+        while connection.pgconn.get_result() is not None:
+            continue
+
+    def _browse(self, wrong: str = "") -> None:
+        s = self.cluster.settings
+        accounts = {
+            "admin": (s.haproxy_admin_user, s.haproxy_admin_password),
+            "watch": (s.watch_user, s.watch_password),
+        }
+        tls = https.context(self.cluster.home, "admin", None)
+        for point in self.cluster.topology.endpoints:
+            if point.service in accounts:
+                user, password = accounts[point.service]
+                https.request(
+                    tls, "GET", point.host, point.port, "/",
+                    server_name=point.node, auth=(user, wrong or password.reveal()),
+                )  # fmt: skip
+
+    def _system_start(self, patroni: Patroni, node: str) -> str:
+        """Return when a node's PostgreSQL started: it differs once the node was rebuilt."""
+        return str(patroni.state(node).get("postmaster_start_time") or "")
+
+
+@contextlib.contextmanager
+def _as_operator_error(title: str) -> Iterator[None]:
+    """Say which conversation did not go through, instead of a traceback."""
+    try:
+        yield
+    except (psycopg.Error, httpx.HTTPError) as error:
+        reason = str(error).strip().splitlines()[0]
+        raise CitadelleError(f"Scénario, « {title} » : {reason}") from error

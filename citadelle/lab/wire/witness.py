@@ -1,0 +1,72 @@
+"""The positive control: what must not exist, put on every network on purpose.
+
+A clear-text exchange that carries a canary and a PROXY header; if the analysis does not find it
+on each network, it would not have found anything else either.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Iterator
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import engine
+from citadelle.clients.confined import Confined, labels
+from citadelle.deploy import images
+from citadelle.lab.wire.canaries import PROXY_V2
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import FIELDS
+from citadelle.model.topology import Topology
+from citadelle.model.topology.networks import NETWORKS
+
+# Not a port of the cluster; the first free one from here.
+FIRST_PORT = 9999
+START_SECONDS = 20.0
+
+
+def port(topology: Topology) -> int:
+    """Return the witness's TCP port."""
+    kinds = {name: field.metadata["kind"] for name, field in FIELDS.items()}
+    taken = {
+        getattr(topology.settings, name.lower())
+        for name, kind in kinds.items()
+        if kind.startswith("port/")
+    }
+    return next(number for number in range(FIRST_PORT, 65536) if number not in taken)
+
+
+def speak(cluster: Cluster, canary: bytes) -> None:
+    """Send the canary in clear to a container on every network of the cluster."""
+    with _listening(cluster) as addresses:
+        for address in addresses.values():
+            _say(address, port(cluster.topology), PROXY_V2 + canary + b"\n")
+
+
+@contextlib.contextmanager
+def _listening(cluster: Cluster) -> Iterator[dict[str, str]]:
+    """Yield the address of the witness on each network."""
+    name = cluster.topology.container("temoin")
+    image = images.name(cluster.topology, "tools")
+    listener = Confined(image, f"{cluster.name}_{NETWORKS[0]}", name=name, labels=labels(cluster))
+    # Answers what it hears: both directions carry the canary.
+    listener.spawn("socat", f"TCP-LISTEN:{port(cluster.topology)},fork,reuseaddr", "EXEC:cat")
+    try:
+        for network in NETWORKS[1:]:
+            engine.networks.connect(f"{cluster.name}_{network}", name)
+        attached = engine.containers.get(name).addresses
+        yield {network: attached[f"{cluster.name}_{network}"] for network in NETWORKS}
+    finally:
+        engine.containers.remove(name)
+
+
+def _say(address: str, number: int, words: bytes) -> None:
+    def missing() -> str | None:
+        try:
+            with socket.create_connection((address, number), START_SECONDS) as connection:
+                connection.sendall(words)
+                return None if connection.recv(len(words)) else "pas d'écho"
+        except OSError as error:
+            return str(error)
+
+    wait_until(missing, f"Témoin en clair ({address})", START_SECONDS)

@@ -1,0 +1,170 @@
+"""Make ``.env`` and ``machines.yml`` from their examples, and bring older ones up to date."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import stat
+import string
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, Home
+from citadelle.model.env import env_file, env_lines, migration
+from citadelle.model.settings import FIELDS
+from citadelle.model.topology import inventory
+
+EXAMPLE, defaults = env_file.EXAMPLE, env_file.defaults
+MACHINES = ROOT / "machines.example.yml"
+ALPHABET = string.ascii_letters + string.digits
+# 32 letters out of 62 hold 190 bits, above the 128 that ANSSI's guide asks of keys.
+SECRET_LENGTH = 32
+# Comments, but for a section's rule, and the variables that they explain.
+PARAGRAPH = re.compile(r"((?:^# (?!---).*\n)*)((?:^(?:export +)?[A-Z0-9_]+ *=.*\n)+)", re.MULTILINE)
+NAME = re.compile(r"(?:export +)?([A-Z0-9_]+)")
+# Above what was added to an older file, whose own lines stay as they are.
+ADDED = "\n# --- Ajouté par « invoke env » : absent jusque-là, valeurs de .env.example\n"
+
+
+def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
+    """Write ``.env`` (mode 0600) unless it exists; return whether it was written.
+
+    Raises:
+        CitadelleError: when it cannot be written.
+    """
+    if home.env_file.exists():
+        return False
+    _write(home.env_file, fill(EXAMPLE.read_text(encoding="utf-8"), overrides or {}), 0o600)
+    return True
+
+
+def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
+    """Write ``machines.yml`` unless it exists; return whether it was written.
+
+    ``changes`` are what differs from the laboratory; of an older ``.env``, what it says.
+
+    Raises:
+        CitadelleError: when it cannot be written, or ``.env`` not read.
+    """
+    if home.machines.exists():
+        return False
+    if changes is None and home.env_file.exists():
+        changes = migration.places(env_file.outdated(home.env_file)[1])
+    _write(home.machines, _machines(changes or {}), 0o644)
+    return True
+
+
+def load_places(home: Home) -> inventory.Places:
+    """Read ``machines.yml``, or what an ``.env`` of format 1 says in its stead."""
+    if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
+        return inventory.parse(_machines(migration.places(retired)))
+    return inventory.load(home.machines)
+
+
+def _machines(changes: Mapping[str, object]) -> str:
+    return inventory.fill(MACHINES.read_text(encoding="utf-8"), changes)
+
+
+def needs_migration(home: Home) -> bool:
+    """Tell whether ``.env`` must be rewritten before a cluster starts: defaults do not suffice."""
+    missing, retired = env_file.outdated(home.env_file)
+    return bool(retired) or any(name in env_file.NO_DEFAULT for name in missing)
+
+
+def complete(home: Home) -> tuple[list[str], list[str]]:
+    """Bring an existing ``.env`` up to date; return the variables added, and those taken out.
+
+    A new version of the project may bring variables, and none has a default besides the
+    example's; those that no longer exist go with their comments, once ``machines.yml`` has what
+    they said. Every other line stays, as do the file's mode and owner.
+
+    Raises:
+        CitadelleError: as :func:`citadelle.model.env.env_file.load` does for a file that cannot be
+            read, or when it cannot be written; nothing was changed then.
+    """
+    missing, retired = env_file.outdated(home.env_file)
+    if not missing and not retired:
+        return [], []
+    env_file.refuse_lost(home.env_file, missing)
+    place(home)
+    text, before = env_file.text(home.env_file), home.env_file.stat()
+    values = env_file.read(home.env_file).values
+    renewed = migration.renewed(values) if retired else []
+    missing += renewed
+    text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
+    if missing:
+        example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
+        text += ADDED + fill(example, env_file.with_defaults(values))
+    _write(home.env_file, text, stat.S_IMODE(before.st_mode))
+    os.chown(home.env_file, before.st_uid, before.st_gid)
+    return missing, list(retired)
+
+
+def change(home: Home, values: Mapping[str, str]) -> None:
+    """Give variables of ``.env`` other values.
+
+    Raises:
+        CitadelleError: when the file would not be valid any more; nothing was changed then.
+    """
+    found, before = env_file.read(home.env_file).values, home.env_file.stat()
+    text = env_lines.changed(env_file.text(home.env_file), values)
+    if absent := {name: value for name, value in values.items() if name not in found}:
+        text += "\n" + fill(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+    env_file.parse(env_file.with_defaults({**found, **values}))
+    _write(home.env_file, text, stat.S_IMODE(before.st_mode))
+    os.chown(home.env_file, before.st_uid, before.st_gid)
+
+
+def _write(path: Path, text: str, mode: int) -> None:
+    try:
+        files.replace(path, text.encode(), mode)
+    except OSError as error:
+        raise CitadelleError(f"{path} : écriture impossible ({error.strerror}).") from None
+
+
+def _without(text: str, names: Collection[str]) -> str:
+    """Return the text without these variables, nor the comments of those that stood alone."""
+
+    def kept(found: re.Match[str]) -> str:
+        lines = found[2].splitlines(keepends=True)
+        left = [line for line in lines if _name(line) not in names]
+        return found[1] + "".join(left) if left else ""
+
+    return PARAGRAPH.sub(kept, text)
+
+
+def _name(line: str) -> str:
+    found = NAME.match(line)
+    return found[1] if found else ""
+
+
+def _excerpt(example: str, names: Collection[str]) -> str:
+    """Return the lines of these variables, each group below its comments."""
+    kept: list[str] = []
+    for comments, variables in PARAGRAPH.findall(example):
+        lines = variables.splitlines(keepends=True)
+        if wanted := [line for line in lines if line.partition("=")[0] in names]:
+            kept += [comments, *wanted]
+    return "".join(kept)
+
+
+def fill(example: str, overrides: Mapping[str, str]) -> str:
+    """Return the example's text with its secrets drawn and the overrides in place."""
+    lines = []
+    for line in example.splitlines(keepends=True):
+        name, equals, _ = line.partition("=")
+        if equals and name in overrides:
+            lines.append(env_lines.line(name, overrides[name]) + "\n")
+        elif equals and name in FIELDS and FIELDS[name].metadata["kind"] == "secret":
+            lines.append(f"{name}={draw()}\n")
+        else:
+            lines.append(line)
+    return "".join(lines)
+
+
+def draw() -> str:
+    """Return a random secret of the safe alphabet."""
+    return "".join(secrets.choice(ALPHABET) for _ in range(SECRET_LENGTH))

@@ -1,0 +1,165 @@
+"""``.env`` read and checked: unknown keys refused, every problem listed, one French line each."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import secrets
+import stat
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import INSTALLED, ROOT, Home
+from citadelle.model.env import env_lines, migration
+from citadelle.model.parsing import spelling
+from citadelle.model.settings import FIELDS, KINDS, Settings
+from citadelle.model.settings.rules import RULES
+from citadelle.model.topology.credentials import CREDENTIALS, KEPT
+
+# Any right of the group or of other accounts: .env holds every secret.
+OTHERS = stat.S_IRWXG | stat.S_IRWXO
+EXAMPLE = ROOT / ".env.example"
+SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
+# Under the default name, `up` would start a second, empty cluster.
+NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
+
+
+def load(env_file: Path) -> Settings:
+    """Read and check ``.env`` of any release, and leave it as it is.
+
+    A variable that it lacks takes its default.
+
+    Raises:
+        CitadelleError: with every problem found, one line each, or when other accounts may
+            read the file.
+    """
+    found = read(env_file)
+    values = found.values
+    refuse_lost(env_file, FIELDS.keys() - values.keys())
+    if migration.retired(values):
+        # Never delivered: that takes a CA, which `invoke certs` issues once .env has real ones.
+        values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
+    return parse(with_defaults(values), found.numbers)
+
+
+def defaults() -> dict[str, str]:
+    """Return the values of ``.env.example``; a secret's is empty."""
+    return env_lines.read(EXAMPLE.read_text(encoding="utf-8")).values
+
+
+def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of any release as today's, with the defaults of those that lack."""
+    known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
+    given = migration.translated(values)
+    return known | migration.fitted(_in_digits(known | given)) | given
+
+
+def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with their numbers in digits alone; a wrong one is refused later."""
+    found = dict(values)
+    for name in values:
+        if KINDS.get(name) == "integer":
+            with suppress(ValueError):
+                found[name] = str(FIELDS[name].metadata["parse"](values[name]))
+    return found
+
+
+def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
+    """Raise CitadelleError for a missing variable without a default that a cluster may use."""
+    home = Home(env_file.parent)
+    if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
+        replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - KEPT.keys()
+        other = ", ou écrivez vous-même une nouvelle valeur" if replaceable else ""
+        raise CitadelleError(
+            f".env : il manque {', '.join(lost)}, que le cluster utilise déjà ; rien n'est "
+            "régénéré. Reprenez la ligne d'une copie de .env ou du coffre (« invoke vault.import "
+            f"FICHIER » dans un clone neuf){other}."
+        )
+
+
+def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
+    """Return the variables that ``.env`` lacks, and what it has of an earlier version.
+
+    Raises:
+        CitadelleError: when the file cannot be read, or lines of it cannot.
+    """
+    values = read(env_file).values
+    return [name for name in FIELDS if name not in values], migration.retired(values)
+
+
+def read(env_file: Path) -> env_lines.Lines:
+    """Return the variables as they are written; CitadelleError for lines that cannot be read."""
+    content, guessed = _open(env_file)
+    found = env_lines.read(content, guessed=guessed)
+    _refuse(found.problems)
+    return found
+
+
+def text(env_file: Path) -> str:
+    """Return the text of the file, in whatever encoding and with whatever line ends."""
+    return _open(env_file)[0]
+
+
+def _open(env_file: Path) -> tuple[str, bool]:
+    """Return what :func:`spelling.decoded` does, of a file that nobody else may read."""
+    if INSTALLED and not env_file.is_file():
+        raise CitadelleError(
+            f"{env_file} absent : placez-vous dans le dossier du cluster, ou lancez « invoke env » "
+            "pour en créer un ici."
+        )
+    if not env_file.is_file():
+        raise CitadelleError(f"{env_file.name} absent : lancez « invoke env » pour le créer.")
+    mode = stat.S_IMODE(env_file.stat().st_mode)
+    if mode & OTHERS:
+        raise CitadelleError(
+            f"{env_file.name} est ouvert à d'autres comptes (mode {mode:04o}) : "
+            f"lancez « chmod 600 {env_file} »."
+        )
+    try:
+        return spelling.decoded(env_file.read_bytes())
+    except OSError as error:
+        raise CitadelleError(
+            f"{env_file} illisible ({error.strerror}) : est-ce bien votre compte ?"
+        ) from None
+
+
+def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
+    """Check the variables given as text; raise CitadelleError as :func:`load` does.
+
+    ``lines`` says where a file has them.
+    """
+    lines = lines or {}
+    problems = [*_unknown(values, lines)]
+    parsed: dict[str, object] = {}
+    for name, field in FIELDS.items():
+        if name not in values:
+            problems.append(f"{name} manque (« invoke env » l'ajoute)")
+            continue
+        try:
+            parsed[field.name] = field.metadata["parse"](values[name])
+        except ValueError as problem:
+            problems.append(f"{name} : {problem}{_where([name], lines)}")
+    _refuse(problems)
+    settings = Settings(**parsed)  # type: ignore[arg-type]  # each parser returns its field's type
+    broken = [problem for rule in RULES for problem in rule(settings)]
+    _refuse([problem + _where(re.findall(r"\w+", problem), lines) for problem in broken])
+    return settings
+
+
+def _refuse(problems: Collection[str]) -> None:
+    if problems:
+        raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
+
+
+def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
+    found = sorted({lines[name] for name in names if name in lines})
+    return f" (ligne{'s' * (len(found) > 1)} {', '.join(map(str, found))})" if found else ""
+
+
+def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[str]:
+    for name in sorted(set(values) - set(FIELDS)):
+        close = difflib.get_close_matches(name.upper(), FIELDS, n=1)
+        hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
+        yield f"clé inconnue {name}{hint}{_where([name], lines)}"

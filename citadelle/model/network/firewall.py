@@ -1,0 +1,119 @@
+"""What enters each machine and from where: the flow table, with machines for kinds of nodes.
+
+What two nodes of one machine say to each other stays on its own networks, and the operator's
+commands come through SSH: neither is in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from citadelle.model.network import dns_names, vip
+from citadelle.model.network.flows import DNS_PORT, FLOWS, LOOKUPS, Flow
+from citadelle.model.topology import Topology
+from citadelle.model.topology.endpoints import PUBLISHED, inner
+from citadelle.model.topology.machine import Machine
+
+# A published port may have another number than the one inside.
+SERVICES = {inner(service): service for service in PUBLISHED}
+# In the place of a machine's name; none has a space.
+VIRTUAL = "adresse virtuelle"
+# What the house's own servers receive, or give.
+HOUSE = {
+    "SYSLOG_PORT": "journaux",
+    "BACKUP_COPY_PORT": "copie des sauvegardes",
+    "BACKUP_S3_PORT": "copie S3 des sauvegardes",
+    "IMPORT_PORT": "ancien serveur",
+    "LDAP_PORT": "annuaire",
+}
+DNS = "DNS"
+
+
+@dataclass(frozen=True)
+class Entrance:
+    """One port of a machine; ``sources`` are the machines that use it, none if anybody may."""
+
+    machine: Machine
+    port: int
+    target: str
+    sources: tuple[Machine, ...]
+    encryption: str
+    # Not a port of TCP then, but VRRP's number among the protocols of IP.
+    vrrp: bool = False
+
+    @property
+    def ruled(self) -> bool:
+        """Tell whether a firewall's rule can be written: a name moves, the DNS serves others."""
+        real = self.machine.name != VIRTUAL
+        return real and self.target != DNS and not dns_names.is_name(self.machine.address)
+
+
+def entrances(topology: Topology) -> list[Entrance]:
+    """Return every port that must be open, each once, machine by machine as in the file."""
+    found: dict[tuple[Machine, int], list[Entrance]] = {}
+    for entrance in _all(topology):
+        found.setdefault((entrance.machine, entrance.port), []).append(entrance)
+    # The collector is in another file: last.
+    rows = sorted(found, key=lambda key: (not key[0].line, key[0].line, key[1]))
+    return [_merged(found[key]) for key in rows]
+
+
+def with_vip(topology: Topology) -> list[Entrance]:
+    """Return `entrances`, and what the virtual address adds: VRRP, then its own ports."""
+    found, candidates = entrances(topology), [*map(topology.machine, topology.vip_nodes)]
+    for node, machine in zip(topology.vip_nodes, candidates, strict=True):
+        peers = tuple(other for other in candidates if other != machine)
+        last = max(number for number, one in enumerate(found) if one.machine == machine)
+        row = Entrance(machine, vip.VRRP, vip.container(node), peers, "aucun", vrrp=True)
+        found.insert(last + 1, row)
+    virtual = Machine(VIRTUAL, address=topology.vip)
+    served = vip.ports(topology) if candidates else {}
+    same = (one for one in found if one.port in served and one.machine == candidates[0])
+    return found + [replace(e, machine=virtual, target=served[e.port], sources=()) for e in same]
+
+
+def _merged(rows: Sequence[Entrance]) -> Entrance:
+    """Return one entrance for all that is said by one port."""
+    anybody = not all(row.sources for row in rows)
+    sources = {machine for row in rows for machine in row.sources}
+    ordered = sorted(sources, key=lambda machine: machine.line)
+    return replace(rows[0], sources=() if anybody else tuple(ordered))
+
+
+def _all(topology: Topology) -> Iterator[Entrance]:
+    for flow in FLOWS:
+        for target, machine in _targets(topology, flow):
+            everywhere = map(topology.machine, topology.of(flow.source))
+            sources = tuple(source for source in everywhere if source != machine)
+            if sources or flow.source == "client":
+                port = _port(topology, flow, target)
+                yield Entrance(machine, port, target, sources, flow.encryption)
+    nodes = tuple(map(topology.machine, topology.pg))
+    for address, port in topology.settings.catalog.foreign.values():
+        server = Machine("collecteur", address=address)
+        yield Entrance(server, port, "serveur de postgres_fdw", nodes, "TLS de bout en bout")
+    yield from _lookups(topology)
+
+
+def _lookups(topology: Topology) -> Iterator[Entrance]:
+    asking = [container.node for container in dns_names.resolving(topology)]
+    for flow in LOOKUPS:
+        sources = tuple(topology.machine(n) for n in topology.of(flow.source) if n in asking)
+        for address in topology.settings.dns_servers or ("",) if sources else ():
+            yield Entrance(Machine("dns", address=address), DNS_PORT, DNS, sources, flow.encryption)
+
+
+def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:
+    """Return the nodes that a flow goes to, with their machines; or the house's collector."""
+    if flow.target != "collector":
+        return [(node, topology.machine(node)) for node in topology.of(flow.target)]
+    address = flow.collector(topology)
+    what = HOUSE.get(flow.port, "alertes")
+    return [(what, Machine("collecteur", address=address))] if address else []
+
+
+def _port(topology: Topology, flow: Flow, target: str) -> int:
+    if service := SERVICES.get(flow.port):
+        return topology.endpoint(service, target).port
+    return flow.number(topology)

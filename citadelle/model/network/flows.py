@@ -1,0 +1,219 @@
+"""The flow table: every conversation that may cross a network of the cluster, and no other.
+
+Tests, the documentation's flow matrix and the packet capture are derived from it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address
+
+from citadelle.model.parsing.network_variables import is_address
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.networks import ATTACHED
+
+# Behind these ports PostgreSQL's protocol is spoken: TLS is asked for by an 8-byte SSLRequest.
+POSTGRES_PORTS = (
+    *("PG_PORT", "HAPROXY_RW_PORT", "HAPROXY_RO_PORT", "PGBOUNCER_PORT"),
+    "IMPORT_PORT",
+)
+# Whose place an address is that no node has: inside the network, the tools container or who keeps
+# a PostgreSQL's log; then the host's, and beyond it. On the network between HAProxy and PgBouncer
+# nobody else has business.
+STRANGERS = {"dcs": "tools", "pg": "tools", "front": "client", "out": "pg"}
+HOSTS = STRANGERS | {"out": "collector"}
+# Who may be anywhere: applications, and what the house collects logs and alerts with.
+ELSEWHERE = ("client", "collector")
+
+
+@dataclass(frozen=True)
+class Flow:
+    """Who talks to whom: kinds of nodes, network, port variable, encryption and proof."""
+
+    source: str
+    target: str
+    network: str
+    port: str
+    encryption: str
+    proof: str
+
+    @property
+    def postgres(self) -> bool:
+        """Tell whether PostgreSQL's negotiation may precede TLS."""
+        return self.port in POSTGRES_PORTS
+
+    def number(self, topology: Topology) -> int:
+        """Return the TCP port that the settings give this flow."""
+        return int(getattr(topology.settings, self.port.lower()))
+
+    def collector(self, topology: Topology) -> str:
+        """Return the address of the house's own server that a flow goes to, if .env names one."""
+        return str(getattr(topology.settings, self.port.lower().replace("_port", "_address")))
+
+
+FLOWS = (
+    Flow("etcd", "etcd", "dcs", "ETCD_PEER_PORT", "mTLS dcs-peer", "certificat, nom imposé"),
+    Flow(
+        "pg",
+        "etcd",
+        "dcs",
+        "ETCD_CLIENT_PORT",
+        "mTLS dcs-client",
+        "certificat + mot de passe, rôle limité au préfixe du cluster",
+    ),
+    Flow(
+        "tools",
+        "etcd",
+        "dcs",
+        "ETCD_CLIENT_PORT",
+        "mTLS dcs-client",
+        "certificat + mot de passe",
+    ),
+    Flow("haproxy", "pg", "pg", "PATRONI_REST_PORT", "mTLS rest", "nom du certificat + chemin"),
+    Flow(
+        "pg",
+        "pg",
+        "pg",
+        "PATRONI_REST_PORT",
+        "mTLS rest",
+        "nom du certificat + chemin, Basic Auth pour modifier",
+    ),
+    Flow(
+        "tools",
+        "pg",
+        "pg",
+        "PATRONI_REST_PORT",
+        "mTLS rest",
+        "nom du certificat, Basic Auth pour modifier",
+    ),
+    Flow("tools", "pg", "pg", "PG_PORT", "TLS server, verify-full", "SCRAM (mesures)"),
+    Flow("pg", "pg", "pg", "PG_PORT", "TLS server, verify-full", "certificat pg-client + SCRAM"),
+    Flow("haproxy", "pg", "pg", "GATEWAY_PORT", "mTLS tunnel, PROXY v2 dedans", "certificat"),
+    Flow(
+        "pgbouncer",
+        "haproxy",
+        "pool",
+        "HAPROXY_RW_PORT",
+        "TLS server de bout en bout, verify-full",
+        "certificat pg-client + SCRAM",
+    ),
+    Flow(
+        "pgbouncer",
+        "haproxy",
+        "pool",
+        "HAPROXY_RO_PORT",
+        "TLS server de bout en bout, verify-full",
+        "certificat pg-client + SCRAM",
+    ),
+    Flow("client", "pgbouncer", "front", "PGBOUNCER_PORT", "TLS server", "SCRAM"),
+    Flow("client", "haproxy", "front", "HAPROXY_RW_PORT", "TLS server de bout en bout", "SCRAM"),
+    Flow("client", "haproxy", "front", "HAPROXY_RO_PORT", "TLS server de bout en bout", "SCRAM"),
+    Flow(
+        "client",
+        "haproxy",
+        "front",
+        "HAPROXY_ADMIN_PORT",
+        "HTTPS",
+        "mot de passe (haché au repos)",
+    ),
+    Flow("pg", "backup", "pg", "BACKUP_PORT", "mTLS backup", "certificat, nom imposé"),
+    Flow("backup", "pg", "pg", "BACKUP_AGENT_PORT", "mTLS backup", "certificat, nom imposé"),
+    Flow("watch", "etcd", "dcs", "ETCD_METRICS_PORT", "mTLS dcs-client", "certificat"),
+    Flow(
+        "watch",
+        "pg",
+        "pg",
+        "PATRONI_REST_PORT",
+        "mTLS rest",
+        "nom du certificat + chemin, /metrics seul",
+    ),
+    Flow("watch", "pg", "pg", "PG_METRICS_PORT", "mTLS admin", "certificat"),
+    Flow("watch", "pg", "pg", "MACHINE_METRICS_PORT", "mTLS admin", "certificat"),
+    Flow("watch", "haproxy", "front", "HAPROXY_METRICS_PORT", "mTLS admin", "certificat"),
+    Flow("watch", "pgbouncer", "front", "PGBOUNCER_METRICS_PORT", "mTLS admin", "certificat"),
+    Flow("watch", "backup", "pg", "BACKUP_METRICS_PORT", "mTLS admin", "certificat"),
+    Flow("client", "watch", "front", "WATCH_PORT", "HTTPS", "mot de passe (haché au repos)"),
+    Flow("pg", "collector", "out", "SYSLOG_PORT", "mTLS syslog", "certificat, nom imposé"),
+    Flow(
+        "watch",
+        "collector",
+        "out",
+        "ALERT_MAIL_PORT",
+        "TLS ou STARTTLS",
+        "certificat + mot de passe",
+    ),
+    Flow("watch", "collector", "out", "ALERT_WEBHOOK_PORT", "HTTPS", "certificat + jeton"),
+    Flow("backup", "collector", "out", "BACKUP_COPY_PORT", "SSH (SFTP)", "clé SSH de chaque côté"),
+    Flow("backup", "collector", "out", "BACKUP_S3_PORT", "HTTPS", "certificat + signature S3"),
+    # By a container that leads there, and nowhere else.
+    *(
+        Flow("pg", "collector", network, "IMPORT_PORT", "TLS de bout en bout", "SCRAM lié au TLS")
+        for network in ("pg", "out")
+    ),
+    *(
+        Flow("pg", "collector", net, "LDAP_PORT", "TLS ou STARTTLS", "certificat + mot de passe")
+        for net in ("pg", "out")
+    ),
+)
+# Only for servers given by name (model/network/dns_names.py). Apart from FLOWS, which is all TCP,
+# encrypted, and on ports of .env.
+DNS_PORT = 53
+LOOKUPS = tuple(
+    Flow(kind, "dns", "out", str(DNS_PORT), "aucun (UDP et TCP)", "aucune")
+    for kind in ("pg", "watch", "backup")
+)
+
+
+def published(kind: str) -> tuple[str, ...]:
+    """Return the ports that a node of a kind publishes when there are several machines."""
+    return tuple(dict.fromkeys(flow.port for flow in FLOWS if flow.target == kind))
+
+
+def outside(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
+    """Return the port and the address of each outside server that nodes call by its address."""
+    flows = (flow for flow in FLOWS if (flow.source, flow.target) == (kind, "collector"))
+    found = ((flow.number(topology), flow.collector(topology)) for flow in flows)
+    return [(port, IPv4Address(address)) for port, address in found if is_address(address)]
+
+
+@dataclass(frozen=True)
+class Party:
+    """One end of a conversation; ``kind`` is as in the table, empty when nobody belongs there."""
+
+    name: str
+    kind: str
+
+
+def party(topology: Topology, network: str, address: IPv4Address | IPv6Address) -> Party:
+    """Return who has an address on a network."""
+    if network == "pg" and address == topology.address("import", "pg"):
+        return Party("import", "collector")
+    for node in topology.nodes:
+        kind = kind_of(node)
+        if network in ATTACHED[kind] and topology.address(node, network) == address:
+            return Party(node, kind)
+    kind, host = STRANGERS.get(network, ""), HOSTS.get(network, "")
+    if address == topology.gateway_address(network):
+        return Party("machine", host)
+    if address in topology.subnets[network]:
+        return Party(kind or str(address), kind)
+    return Party(str(address), host if host in ELSEWHERE else "")
+
+
+def match(topology: Topology, network: str, source: str, target: str, port: int) -> Flow | None:
+    """Return the row of the table for a connection between two kinds, or None."""
+    return next(
+        (
+            flow
+            for flow in FLOWS
+            if (flow.network, flow.source, flow.target) == (network, source, target)
+            and flow.number(topology) == port
+        ),
+        None,
+    )
+
+
+def ports(topology: Topology) -> frozenset[int]:
+    """Return every TCP port that some flow of the table goes to."""
+    return frozenset(flow.number(topology) for flow in FLOWS)

@@ -1,0 +1,100 @@
+"""Durations and appointments as people write them, in French."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import time
+from zoneinfo import ZoneInfo, available_timezones
+
+from citadelle.model.parsing.spelling import SYNONYMS, folded
+
+DAYS = ("lundi", "mardi", "mercredi", "jeudi", "vendredi", "samedi", "dimanche")
+# By the word of .env: pgBackRest's own.
+BACKUP_TYPES = {"complète": "full", "différentielle": "diff", "incrémentale": "incr"}
+# From here on, words are as `folded` leaves them.
+TYPES = {folded(word): kind for word, kind in BACKUP_TYPES.items()} | {"incrementielle": "incr"}
+TYPES |= {kind: kind for kind in BACKUP_TYPES.values()}
+TYPES |= {"differential": "diff", "incremental": "incr"}
+CLOCK = r"(?P<hour>\d{1,2}) ?([h:]|heures?) ?(?P<minute>\d{2})?(:(?P<second>\d{2}))?"
+WEEKLY = rf"(le |chaque |tous les )?(?P<day>{'|'.join(DAYS)})s?"
+APPOINTMENT = re.compile(
+    rf"(?P<kind>{'|'.join(TYPES)}) (chaque jour|tous les jours|{WEEKLY}) (a )?{CLOCK}"
+)
+LENGTHS = {
+    **dict.fromkeys(("jour", "j", "day", "d"), 1),
+    **dict.fromkeys(("semaine", "sem", "week", "w"), 7),
+    **dict.fromkeys(("mois", "month"), 31),
+    **dict.fromkeys(("an", "annee", "year"), 366),
+}
+SPAN = re.compile(rf"(\d{{1,4}}) ?({'|'.join(LENGTHS)})s?")
+
+
+@dataclass(frozen=True)
+class Appointment:
+    """A backup to take every day, or on one day of the week (0: Monday)."""
+
+    kind: str
+    day: int | None
+    at: time
+
+    def __str__(self) -> str:
+        """Return it as docker/backup/keeper.py reads it."""
+        return f"{self.kind} {'*' if self.day is None else self.day} {self.at:%H:%M}"
+
+
+def schedule(text: str) -> tuple[Appointment, ...]:
+    """Return the appointments of BACKUP_SCHEDULE; ValueError, in French, for a wrong one."""
+    found = tuple(_appointment(item.strip()) for item in re.split("[,;]", text) if item.strip())
+    if "full" not in {one.kind for one in found}:
+        raise ValueError("aucune sauvegarde « complète » : les autres s'appuient sur elle")
+    return found
+
+
+def drill(text: str) -> Appointment | None:
+    """Return the appointment of BACKUP_DRILL, a full backup's; None for « jamais »."""
+    words = folded(text)
+    if SYNONYMS.get(words, words) in ("jamais", "non"):
+        return None
+    try:
+        return _appointment(f"complète {words}")
+    except ValueError:
+        raise ValueError(
+            f"« {text} » : attendu « le lundi à 5 h », « chaque jour à 5 h » ou « jamais »"
+        ) from None
+
+
+def _appointment(text: str) -> Appointment:
+    found = APPOINTMENT.fullmatch(folded(text))
+    if found is None:
+        raise ValueError(f"« {text} » : attendu « complète le dimanche à 2 h », ou « chaque jour »")
+    day = DAYS.index(found["day"]) if found["day"] else None
+    return Appointment(TYPES[found["kind"]], day, _clock(found))
+
+
+def _clock(found: re.Match[str]) -> time:
+    hour, minute, second = (int(found[name] or 0) for name in ("hour", "minute", "second"))
+    try:
+        return time(hour, minute, second)
+    except ValueError:
+        raise ValueError(
+            f"« {found.string[found.start('hour') :]} » : cette heure n'existe pas"
+        ) from None
+
+
+def span(text: str) -> int:
+    """Return « 4 semaines » in days; a month has 31, so that none is too short."""
+    found = SPAN.fullmatch(folded(text))
+    if found is None or not int(found[1]):
+        raise ValueError(f"« {text} » : attendu « 30 jours », « 4 semaines », « 3 mois », « 1 an »")
+    return int(found[1]) * LENGTHS[found[2]]
+
+
+def zone(text: str) -> str:
+    """Return the name of a time zone that this machine knows."""
+    try:
+        return ZoneInfo(text).key
+    except (ValueError, OSError, LookupError):
+        if known := [name for name in available_timezones() if name.lower() == folded(text)]:
+            return known[0]
+        raise ValueError(f"« {text} » : fuseau inconnu (exemples : Europe/Paris, UTC)") from None

@@ -1,0 +1,271 @@
+"""The kinds of variables of ``.env``: how each is read, and what is refused.
+
+A kind is a dataclass field whose metadata holds a parser from text (``parse``, raising
+ValueError with a French reason) and a name (``kind``) by which cross-checks group variables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import field
+from typing import Any
+
+from citadelle.model.parsing import hba_lines as parsing_hba_lines
+from citadelle.model.parsing import passwords, quantities, spelling
+from citadelle.model.parsing import schedule as parsing_schedule
+from citadelle.model.settings import tuning
+
+# Of a password that others chose: a shorter one would be found by chance wherever it is sought.
+PASSWORD_MIN_LENGTH = 8
+NAME_LENGTH = 31
+# Of Docker's objects: parts of a repository's name are parted by one letter (OCI distribution
+# specification 1.1, « Pulling manifests »).
+CLUSTER_NAME = re.compile(r"[a-z][a-z0-9]*([_-][a-z0-9]+)*")
+# Less than the engine's own grammar: enough to see a digest that was cut short.
+IMAGE_NAME = re.compile(r"[a-z0-9][^\s@]*(@sha256:[0-9a-f]{64})?")
+# Of a role or a database: PostgreSQL, PgBouncer and pg_hba.conf take it without quotes.
+SQL_NAME = re.compile(r"[a-z][a-z0-9_]*")
+# The databases that are there already, PgBouncer's console.
+TAKEN_DATABASES = parsing_hba_lines.KEYWORDS | {"postgres", "template0", "template1", "pgbouncer"}
+# What two more accounts of an application have after its role's name: one that may do the same,
+# one that only reads.
+SECOND, READER = "_bis", "_lecture"
+# Added and dropped by the mixed workload; no application may have a name with this prefix.
+WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
+# Debian Policy, 5.6.7, after « postgresql-17- ».
+PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]{0,60}[a-z0-9])?")
+
+
+class Secret:
+    """A text that does not show itself: ``reveal()`` is the only way to read it."""
+
+    def __init__(self, value: str) -> None:
+        self._value = value
+
+    def reveal(self) -> str:
+        """Return the secret itself; call it only where it is written for a component."""
+        return self._value
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Secret) and self._value == other._value
+
+    def __hash__(self) -> int:
+        return hash(self._value)
+
+    def __repr__(self) -> str:
+        return "<secret>"
+
+
+def kind(name: str, parse: Callable[[str], object], *, verbatim: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a dataclass field that is read by ``parse``.
+
+    Unless ``verbatim``, a value first loses what a word processor did to it; a secret, only what
+    is around it.
+    """
+
+    def read(value: str) -> object:
+        if verbatim:
+            return parse(value.strip())
+        bare = spelling.unquoted(value)
+        return parse(bare if name == "secret" else spelling.plain(bare))
+
+    return field(metadata={"kind": name, "parse": read, "verbatim": verbatim})
+
+
+def listed(value: str) -> tuple[str, ...]:
+    """Return the items of a list parted by commas or semicolons, possibly none."""
+    return tuple(item.strip() for item in re.split("[,;]", value) if item.strip())
+
+
+def cluster() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the cluster's name, which every object of the engine bears."""
+
+    def parse(value: str) -> str:
+        if not CLUSTER_NAME.fullmatch(value) or len(value) > NAME_LENGTH:
+            raise ValueError(
+                f"« {value} » refusé : minuscules et chiffres, « _ » ou « - » seuls entre eux, "
+                f"{NAME_LENGTH} au plus"
+            )
+        return value
+
+    return kind("cluster", parse)
+
+
+def user() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a user name; no two roles may share one."""
+    return kind("user", lambda value: _sql_name(value, parsing_hba_lines.KEYWORDS))
+
+
+def database() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the name of a database of the application's own."""
+    return kind("database", lambda value: _sql_name(value, TAKEN_DATABASES))
+
+
+def databases() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for more databases, comma-separated, possibly none."""
+
+    def parse(value: str) -> tuple[str, ...]:
+        return tuple(_sql_name(item, TAKEN_DATABASES) for item in listed(value))
+
+    return kind("databases", parse)
+
+
+def packages() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for ends of names of Debian's packages, comma-separated, possibly none."""
+
+    def parse(value: str) -> tuple[str, ...]:
+        items = tuple(sorted({*listed(value)}))
+        for item in items:
+            if not PACKAGE.fullmatch(item):
+                raise ValueError(f"« {item} » refusé : la fin du nom d'un paquet (postgis-3)")
+        return items
+
+    return kind("packages", parse)
+
+
+def locale() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for how texts are sorted."""
+    return kind("locale", spelling.locale)
+
+
+def _sql_name(value: str, reserved: Collection[str]) -> str:
+    if not SQL_NAME.fullmatch(value) or len(value) > NAME_LENGTH:
+        raise ValueError(
+            f"« {value} » refusé : une minuscule, puis minuscules, chiffres ou « _ », "
+            f"{NAME_LENGTH} au plus"
+        )
+    if value in reserved or value.startswith("pg_"):
+        raise ValueError(f"« {value} » refusé : nom réservé par PostgreSQL ou PgBouncer")
+    return value
+
+
+def text() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a free text, which may be empty."""
+    return kind("text", str, verbatim=True)
+
+
+def word() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a name that needs no quoting in a URL or an INI file; it may be empty."""
+
+    def parse(value: str) -> str:
+        if not re.fullmatch(r"[A-Za-z0-9._@+=-]*", value):
+            raise ValueError(f"« {value} » refusé : un nom seul, sans espace, « / » ni « : »")
+        return value
+
+    return kind("text", parse)
+
+
+def image() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the name of an image; a digest, if there is one, is a whole one."""
+
+    def parse(value: str) -> str:
+        if not IMAGE_NAME.fullmatch(value):
+            raise ValueError(
+                f"« {value} » refusé : nom:étiquette, ou nom@sha256: et 64 chiffres hexadécimaux"
+            )
+        return value
+
+    return kind("text", parse)
+
+
+def secret(*, bcrypt: bool = False, patroni_role: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a secret, which ``bcrypt`` may hash or Patroni give to a role."""
+
+    def parse(value: str) -> Secret:
+        passwords.check(value, bcrypt=bcrypt, patroni_role=patroni_role)
+        return Secret(value)
+
+    return kind("secret", parse)
+
+
+def password() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a secret of another's server, as it was given; None when there is none."""
+
+    def parse(value: str) -> Secret | None:
+        if value and len(value) < PASSWORD_MIN_LENGTH:
+            raise ValueError(f"trop court ({len(value)} < {PASSWORD_MIN_LENGTH} caractères)")
+        return Secret(value) if value else None
+
+    return kind("password", parse, verbatim=True)
+
+
+def integer(low: int, high: int, unit: quantities.Unit = quantities.COUNT) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a whole number within bounds, both included."""
+    return kind("integer", lambda value: quantities.whole(value, low, high, unit))
+
+
+def port(place: str, low: int = 1024) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a TCP port; two ports of one place must differ.
+
+    Below 1024 a port needs a privilege that no component of the cluster has (RFC 6335, 6).
+    """
+    return kind(f"port/{place}", lambda value: _bounded(value, low, 65535))
+
+
+def ports(place: str) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for comma-separated TCP ports of one place, at least one."""
+    return kind(
+        f"port/{place}",
+        lambda value: tuple(_bounded(item.strip(), 1, 65535) for item in re.split("[,;]", value)),
+    )
+
+
+def _bounded(value: str, low: int, high: int) -> int:
+    if not re.fullmatch(r"\d{1,9}", value) or not low <= int(value) <= high:
+        raise ValueError(f"« {value} » n'est pas un nombre entre {low} et {high}")
+    return int(value)
+
+
+def choice(*choices: str) -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for one of the given words."""
+    return kind("choice", lambda value: spelling.chosen(value, choices))
+
+
+ALL_TABLES = "toutes"
+TABLE = re.compile(rf"{SQL_NAME.pattern}\.{SQL_NAME.pattern}")
+
+
+def tables() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for tables, with their schema: none, some, or all of them (ALL_TABLES)."""
+
+    def parse(value: str) -> tuple[str, ...]:
+        items = listed(value)
+        if tuple(map(spelling.folded, items)) == (ALL_TABLES,):
+            return (ALL_TABLES,)
+        for item in items:
+            if not TABLE.fullmatch(item):
+                raise ValueError(f"« {item} » refusé : « {ALL_TABLES} », ou schema.table")
+        return items
+
+    return kind("tables", parse)
+
+
+def schedule() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the appointments of the backups."""
+    return kind("schedule", parsing_schedule.schedule)
+
+
+def drill() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for when a backup is restored to see."""
+    return kind("drill", parsing_schedule.drill)
+
+
+def span() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for a duration in days, weeks, months or years."""
+    return kind("span", parsing_schedule.span)
+
+
+def time_zone() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the time zone in which people write hours."""
+    return kind("zone", parsing_schedule.zone)
+
+
+def pg_settings() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for settings of PostgreSQL, parted by semicolons, possibly none."""
+    return kind("settings", tuning.settings)
+
+
+def hba_lines() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for lines of pg_hba.conf, parted by semicolons, possibly none."""
+    return kind("hba", parsing_hba_lines.lines)

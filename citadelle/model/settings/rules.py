@@ -1,0 +1,198 @@
+"""What the variables of ``.env`` must be together: ports, secrets, users, timers, numbers.
+
+Each rule yields French lines about settings that are good one by one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from citadelle.model.parsing.network_variables import is_loopback
+from citadelle.model.parsing.quoting import ENTRIES
+from citadelle.model.parsing.variables import READER, SECOND, WORKLOAD_DATABASES
+from citadelle.model.settings import KINDS, Settings, tuning
+
+# What a session takes that has looked at the whole catalogue (seen: 5.6 MiB), in MiB, and what is
+# left for Patroni and for shared memory of parallel queries.
+SESSION_MB, BESIDE_MB = 6, 512
+
+# Servers of the house, which containers call.
+OUTSIDE = (
+    *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
+    "LDAP_ADDRESS",
+    *("BACKUP_COPY_ADDRESS", "BACKUP_S3_ADDRESS", "IMPORT_ADDRESS"),
+)
+
+
+def _group(s: Settings, kind: str) -> dict[str, object]:
+    """Return the values of one kind by variable name."""
+    return {name: getattr(s, name.lower()) for name, known in KINDS.items() if known == kind}
+
+
+def _shared(group: Mapping[str, object]) -> Iterator[tuple[object, str]]:
+    """Yield each value that stands several times, in a list or alone, with its names."""
+    rows = [
+        (name, value)
+        for name, found in group.items()
+        for value in (found if isinstance(found, tuple) else (found,))
+    ]
+    for value, count in Counter(value for _, value in rows).items():
+        if count > 1:
+            yield value, ", ".join(name for name, other in rows if other == value)
+
+
+def _ports_are_distinct(s: Settings) -> Iterator[str]:
+    for place in ("hôte", "pod", "etcd", "haproxy", "pgbouncer", "backup"):
+        for value, names in _shared(_group(s, f"port/{place}")):
+            yield f"le port {value} sert deux fois ({names}), même adresse : {place}"
+
+
+def _secrets_are_distinct(s: Settings) -> Iterator[str]:
+    for _, names in _shared(_group(s, "secret")):
+        yield f"le même secret sert deux fois ({names}) : un secret par usage"
+
+
+def _users_are_distinct(s: Settings) -> Iterator[str]:
+    for value, names in _shared(_group(s, "user")):
+        yield f"l'utilisateur « {value} » sert deux fois ({names}) : un utilisateur par rôle"
+
+
+def _timers_hold_together(s: Settings) -> Iterator[str]:
+    """Patroni lowers its timers silently unless loop_wait + 2*retry_timeout <= ttl."""
+    needed = s.patroni_loop_wait + 2 * s.patroni_retry_timeout
+    if needed > s.patroni_ttl:
+        yield (
+            f"PATRONI_LOOP_WAIT + 2 × PATRONI_RETRY_TIMEOUT = {needed} s dépasse "
+            f"PATRONI_TTL = {s.patroni_ttl} s"
+        )
+
+
+def _certificates_are_renewed_in_time(s: Settings) -> Iterator[str]:
+    if s.cert_renew_days >= s.cert_days:
+        yield (
+            f"CERT_RENEW_DAYS = {s.cert_renew_days} doit être inférieur à CERT_DAYS = {s.cert_days}"
+        )
+    if s.ca_days < 2 * s.cert_days:
+        yield f"CA_DAYS = {s.ca_days} doit valoir au moins deux fois CERT_DAYS = {s.cert_days}"
+
+
+def _hba_lines_name_no_internal_role(s: Settings) -> Iterator[str]:
+    """Their own lines come first in pg_hba.conf anyway; a line that says otherwise misleads."""
+    internal = {
+        value: name
+        for name, value in _group(s, "user").items()
+        if name not in ("APP_USER", "MONITORING_USER")
+    }
+    for line in s.pg_hba_extra:
+        for role in line.split(" ")[2].split(","):
+            if role.removeprefix("+") in internal:
+                yield f"PG_HBA_EXTRA : « {line} » vise {internal[role]}, rôle interne au cluster"
+
+
+def _clients_leave_room(s: Settings) -> Iterator[str]:
+    """One address never takes every place of a PgBouncer: others still enter."""
+    if s.pgbouncer_clients_per_address >= s.pgbouncer_max_clients:
+        yield (
+            f"PGBOUNCER_CLIENTS_PER_ADDRESS = {s.pgbouncer_clients_per_address} doit être "
+            f"inférieur à PGBOUNCER_MAX_CLIENTS = {s.pgbouncer_max_clients} : une seule adresse "
+            "prendrait toutes les places"
+        )
+
+
+def _sessions_leave_transactions(s: Settings) -> Iterator[str]:
+    """Connections that a pooler's client keeps to itself are part of those that all share."""
+    if s.pgbouncer_sessions >= s.pgbouncer_pool_size:
+        yield (
+            f"PGBOUNCER_SESSIONS = {s.pgbouncer_sessions} doit être inférieur à "
+            f"PGBOUNCER_POOL_SIZE = {s.pgbouncer_pool_size}, dont il fait partie"
+        )
+
+
+def _databases_are_apart(s: Settings) -> Iterator[str]:
+    """Each has a role of its name, and PgBouncer shows it under three."""
+    users, more = _group(s, "user").values(), s.extra_databases
+    others = {f"{role}{suffix}" for role in (s.app_user, *more) for suffix in (SECOND, READER)}
+    for name in others & {*users, *more}:
+        yield f"« {name} » est le nom d'un autre compte d'une base (« invoke db.password »)"
+    shown = Counter(f"{name}{suffix}" for name in (s.app_database, *more) for suffix in ENTRIES)
+    for name in dict.fromkeys(more):
+        ours = name in users or (name.startswith("citadelle_") and name not in WORKLOAD_DATABASES)
+        if ours or any(shown[f"{name}{suffix}"] > 1 for suffix in ENTRIES):
+            yield f"EXTRA_DATABASES : « {name} » est déjà le nom d'un rôle ou d'une base"
+
+
+def memory_needed(s: Settings) -> int:
+    """Return the least PG_MEMORY_MB that the other variables leave possible."""
+    return s.pg_shared_buffers_mb + SESSION_MB * s.pg_max_connections + BESIDE_MB + _added_mb(s)
+
+
+def _added_mb(s: Settings) -> int:
+    return SESSION_MB * tuning.more_workers(s) + tuning.more_shared_mb(s)
+
+
+def _memory_holds_all_sessions(s: Settings) -> Iterator[str]:
+    """Ordinary sessions alone never come near the bound at which the greediest is ended."""
+    if (needed := memory_needed(s)) > s.pg_memory_mb:
+        added = f", plus {_added_mb(s)} Mio pour PG_SETTINGS (verrous, processus, caches)"
+        yield (
+            f"PG_MEMORY_MB = {s.pg_memory_mb} ne suffit pas à PG_MAX_CONNECTIONS = "
+            f"{s.pg_max_connections} et PG_SHARED_BUFFERS_MB = {s.pg_shared_buffers_mb}"
+            f"{added if _added_mb(s) else ''} : il en faut {needed}"
+        )
+
+
+def _alerts_know_where_to_go(s: Settings) -> Iterator[str]:
+    """An address alone sends nothing, and nobody would notice."""
+    ways = {
+        "ALERT_MAIL": (s.alert_mail_address, ("NAME", "FROM", "TO")),
+        "ALERT_WEBHOOK": (s.alert_webhook_address, ("NAME",)),
+        "BACKUP_S3": (s.backup_s3_address, ("NAME", "CA", "REGION", "BUCKET", "KEY", "SECRET")),
+    }
+    for way, (address, needed) in ways.items():
+        for name in needed if address else ():
+            named = name == "NAME" and s.certified(way.lower())
+            if not (named or getattr(s, f"{way}_{name}".lower())):
+                yield f"{way}_ADDRESS est défini, {way}_{name} est vide"
+
+
+def _outside_servers_are_outside(s: Settings) -> Iterator[str]:
+    for name in OUTSIDE:
+        if is_loopback(address := getattr(s, name.lower())):
+            yield f"{name} = {address} : pour le conteneur qui appelle, c'est lui-même"
+
+
+def _s3_secret_is_one_word(s: Settings) -> Iterator[str]:
+    if s.backup_s3_secret and not re.fullmatch(r"[!#-_a-~]+", s.backup_s3_secret.reveal()):
+        yield "BACKUP_S3_SECRET : ASCII seulement, sans espace, guillemet ni accent grave"
+
+
+def _mail_is_complete(s: Settings) -> Iterator[str]:
+    """What the relay, or Alertmanager, would refuse each time."""
+    if len(s.alert_mail_from) > 1:
+        yield "ALERT_MAIL_FROM : une seule adresse"
+    if s.alert_mail_user and s.alert_mail_password is None:
+        yield "ALERT_MAIL_USER est défini, ALERT_MAIL_PASSWORD est vide"
+    one, other = s.alert_mail_address, s.alert_webhook_address
+    name = s.certified("alert_mail")
+    if one and other and one != other and name == s.certified("alert_webhook"):
+        yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {name} : un nom, deux adresses"
+
+
+RULES = (
+    _ports_are_distinct,
+    _secrets_are_distinct,
+    _users_are_distinct,
+    _timers_hold_together,
+    _certificates_are_renewed_in_time,
+    _hba_lines_name_no_internal_role,
+    _clients_leave_room,
+    _sessions_leave_transactions,
+    _databases_are_apart,
+    _memory_holds_all_sessions,
+    _alerts_know_where_to_go,
+    _outside_servers_are_outside,
+    _mail_is_complete,
+    _s3_secret_is_one_word,
+)

@@ -1,0 +1,185 @@
+"""Memory, WAL, workers and pools that suit the machines of PostgreSQL: what `invoke tune` proposes.
+
+Every node may become the primary and all have the same settings: the smallest share decides.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from citadelle.model.parsing import pg_values
+from citadelle.model.settings import Settings, rules, tuning
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.machine import Machine
+
+GIB = 1024
+# Left to each other node of a machine, and beside each PostgreSQL (gateway, log, agent), in MiB.
+BESIDE_MB = {"etcd": 256, "pg": 256, "haproxy": 128, "pgbouncer": 128, "backup": 512, "watch": 512}
+# The bounds of the variables (settings.py).
+LEAST_MB, MOST_MB, MOST_POOL, MOST_CONNECTIONS = GIB, 4096 * GIB, 1000, 5000
+# What is in force when PG_SETTINGS says nothing: PostgreSQL's defaults, and the cluster's.
+DEFAULTS = {
+    "effective_cache_size": "4GB",
+    "work_mem": "4MB",
+    "maintenance_work_mem": "64MB",
+    "max_wal_size": "1GB",
+    "min_wal_size": "80MB",
+    "max_slot_wal_keep_size": "2GB",
+    "max_worker_processes": "8",
+    "max_parallel_workers": "8",
+    "max_parallel_workers_per_gather": "2",
+    "max_parallel_maintenance_workers": "2",
+    "autovacuum_max_workers": "3",
+}
+WHY = {
+    "PG_MEMORY_MB": "sa part de la machine, hors système et autres nœuds",
+    "PG_SHARED_BUFFERS_MB": "un quart de la mémoire, si les sessions le laissent",
+    "PGBOUNCER_POOL_SIZE": "4 connexions par processeur (10 au moins), plus PGBOUNCER_SESSIONS",
+    "PG_MAX_CONNECTIONS": "les pools, sans ôter de connexion directe",
+    "effective_cache_size": "trois quarts de la mémoire ; n'en réserve pas",
+    "work_mem": "la mémoire des sessions, à 4 tris par connexion des pools",
+    "maintenance_work_mem": "un seizième de la mémoire : index, VACUUM",
+    "max_wal_size": "un vingtième du disque : moins de points de contrôle",
+    "min_wal_size": "un quart de max_wal_size",
+    "max_slot_wal_keep_size": "un dixième du disque, pour un réplica absent",
+    "max_worker_processes": "ceux des requêtes parallèles, et 4 pour les abonnements",
+    "max_parallel_workers": "un par processeur",
+    "max_parallel_workers_per_gather": "la moitié des processeurs, 4 au plus",
+    "max_parallel_maintenance_workers": "de même",
+    "autovacuum_max_workers": "un pour 4 processeurs, de 3 à 8",
+}
+
+
+@dataclass(frozen=True)
+class Size:
+    """What a machine has in all, or what one PostgreSQL gets of it."""
+
+    memory_mb: int
+    processors: int
+    disk_mb: int
+
+
+@dataclass(frozen=True)
+class Advice:
+    """A variable (in capitals) or a setting of PG_SETTINGS; ``why`` is in French."""
+
+    name: str
+    current: str
+    proposed: str
+    why: str
+
+
+def share(topology: Topology, sizes: Mapping[Machine, Size]) -> Size:
+    """Return what each PostgreSQL can count on, from the sizes of their machines."""
+    rows = []
+    for machine, size in sizes.items():
+        kinds = [kind_of(node) for node in topology.nodes if topology.machine(node) == machine]
+        system = max(GIB, size.memory_mb // 10)
+        memory = max(size.memory_mb - system - sum(BESIDE_MB[kind] for kind in kinds), 0)
+        nodes = kinds.count("pg")
+        # A repository on the same disk holds the data at least once more.
+        disk = size.disk_mb // (nodes + kinds.count("backup"))
+        rows.append((memory // nodes, max(size.processors // nodes, 1), disk))
+    return Size(*map(min, zip(*rows, strict=True)))
+
+
+def propose(topology: Topology, size: Size) -> Settings:
+    """Return the settings that suit such a share; the operator's other ones stay."""
+    s = _with(_pools(topology, size.processors), _workers(topology.settings, size.processors))
+    s = _memory(s, size.memory_mb)
+    s = _with(s, _operations(s, len(topology.pgbouncer)))
+    return _with(s, _wal(size.disk_mb))
+
+
+def _between(least: int, wanted: int, most: int) -> int:
+    return max(least, min(wanted, most))
+
+
+def _spelt(mebibytes: int) -> str:
+    """Return a size, in whole GB from 4 on."""
+    whole = mebibytes >= 4 * GIB or not mebibytes % GIB
+    return f"{mebibytes // GIB}GB" if whole else f"{mebibytes}MB"
+
+
+def _with(s: Settings, values: Mapping[str, object]) -> Settings:
+    """Return the settings with these in PG_SETTINGS; a default is not written for nothing."""
+    chosen = dict(s.pg_settings)
+    new = {n: str(v) for n, v in values.items() if n in chosen or str(v) != DEFAULTS[n]}
+    return dataclasses.replace(s, pg_settings=tuple((chosen | new).items()))
+
+
+def _pools(topology: Topology, processors: int) -> Settings:
+    """Applications may rely on their direct connections: none is taken from them."""
+    s, poolers = topology.settings, len(topology.pgbouncer)
+    wanted = s.pgbouncer_sessions + max(4 * processors, 10)
+    room = (MOST_CONNECTIONS - s.pg_max_connections) // poolers
+    pool = min(wanted, MOST_POOL, s.pgbouncer_pool_size + room)
+    connections = s.pg_max_connections + poolers * max(pool - s.pgbouncer_pool_size, 0)
+    return dataclasses.replace(s, pgbouncer_pool_size=pool, pg_max_connections=connections)
+
+
+def _workers(s: Settings, processors: int) -> dict[str, int]:
+    """Extensions and subscriptions may need the worker processes that there are: never fewer."""
+    parallel, each = min(processors, 1024), _between(1, processors // 2, 4)  # PostgreSQL's bound
+    return {
+        "max_worker_processes": max(tuning.count(s, "max_worker_processes"), parallel + 4),
+        "max_parallel_workers": parallel,
+        "max_parallel_workers_per_gather": each,
+        "max_parallel_maintenance_workers": each,
+        "autovacuum_max_workers": _between(3, processors // 4, 8),
+    }
+
+
+def _memory(s: Settings, share_mb: int) -> Settings:
+    """On too small a machine, the least that the sessions need: it is a bound, not a booking."""
+    sessions = rules.memory_needed(s) - s.pg_shared_buffers_mb
+    memory = _between(LEAST_MB, share_mb // 256 * 256, MOST_MB)
+    buffers = _between(128, memory - sessions, memory // 4)
+    memory = max(memory, sessions + buffers)
+    return dataclasses.replace(s, pg_memory_mb=memory, pg_shared_buffers_mb=buffers)
+
+
+def _operations(s: Settings, poolers: int) -> dict[str, str]:
+    """A parallel hash join takes twice work_mem for each of its processes, in /dev/shm."""
+    sessions = int(s.pg_memory_mb * tuning.PROMISED) - s.pg_shared_buffers_mb
+    joined = s.pg_shm_mb // (2 * (tuning.count(s, "max_parallel_workers_per_gather", 2) + 1))
+    each = sessions // (4 * poolers * s.pgbouncer_pool_size)
+    return {
+        "effective_cache_size": _spelt(s.pg_memory_mb * 3 // 4),
+        "work_mem": _spelt(_between(4, each, min(joined, 256))),
+        "maintenance_work_mem": _spelt(_between(64, s.pg_memory_mb // 16, 2 * GIB)),
+    }
+
+
+def _wal(disk_mb: int) -> dict[str, str]:
+    """Recovery after a crash replays up to max_wal_size: 16 GB at most."""
+    most = _between(1, disk_mb // 20 // GIB, 16) * GIB
+    return {
+        "max_wal_size": _spelt(most),
+        "min_wal_size": _spelt(most // 4),
+        "max_slot_wal_keep_size": _spelt(_between(2, disk_mb // 10 // GIB, 256) * GIB),
+    }
+
+
+def compared(current: Settings, proposed: Settings) -> Iterator[Advice]:
+    """Yield all that is judged, whether it changes or not."""
+
+    def value(s: Settings, name: str) -> str:
+        if name.isupper():
+            return str(getattr(s, name.lower()))
+        return dict(s.pg_settings).get(name, DEFAULTS[name])
+
+    for name, why in WHY.items():
+        yield Advice(name, value(current, name), value(proposed, name), why)
+
+
+def variables(proposed: Settings, advice: Iterable[Advice]) -> dict[str, str]:
+    """Return the variables of ``.env`` that change, as text."""
+    changed = {one.name: one.proposed for one in advice if one.proposed != one.current}
+    found = {name: value for name, value in changed.items() if name.isupper()}
+    if found != changed:
+        found["PG_SETTINGS"] = pg_values.written(proposed.pg_settings)
+    return found

@@ -1,0 +1,149 @@
+"""What databases and roles must be together, and beside ``.env``; French lines, each located."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from citadelle.model.catalog import SHARED, Database, Profile, Role, refusal
+from citadelle.model.network import directory
+from citadelle.model.parsing import quoting
+from citadelle.model.parsing.variables import WORKLOAD_DATABASES
+from citadelle.model.settings import KINDS, Settings, tuning
+from citadelle.model.topology import PG_RESERVED, Topology
+
+SYSTEM_DATABASES = ("postgres", "template0", "template1", "pgbouncer")
+# What PostgreSQL refuses as a role's name, even quoted; the console's user.
+SYSTEM_ROLES = ("public", "none", "pgbouncer")
+# The end of the name of Debian's package, for well-known extensions that the image lacks.
+PACKAGES = {"pg_cron": "cron", "pg_partman": "partman", "timescaledb": "timescaledb"}
+PACKAGES |= dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), "postgis-3")
+# Left to direct clients when every database has the least that its pool is promised.
+DIRECT = 20
+
+
+def refused(topology: Topology) -> Iterator[str]:
+    """Yield every contradiction."""
+    s = topology.settings
+    shown: dict[str, str] = {}
+    for database in s.catalog.databases:
+        for problem in (*_named(database, shown), *_database(s, database)):
+            yield refusal(database.line, problem)
+        yield from (*_slots(s, database), *_parts(s, database))
+    for role in s.catalog.roles:
+        yield from (
+            refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
+        )
+    yield from _derived(s)
+    yield from directory.refused(s)
+    yield from _connections(topology)
+
+
+def _ours(name: str) -> bool:
+    return name.startswith("citadelle_") and name not in WORKLOAD_DATABASES
+
+
+def _named(database: Database, shown: dict[str, str]) -> Iterator[str]:
+    name = database.name
+    if database.line and (name in SYSTEM_DATABASES or _ours(name)):
+        yield f"« {name} » est réservé à PostgreSQL, à PgBouncer ou au cluster"
+    for entry in (quoting.entry(name, suffix) for suffix in quoting.ENTRIES):
+        if (other := shown.setdefault(entry, name)) != name:
+            yield f"« {entry} » désigne déjà, chez PgBouncer, la base « {other} »"
+
+
+def _database(s: Settings, database: Database) -> Iterator[str]:
+    if database.name == s.app_database and database.owner != s.app_user:
+        yield f"« {database.name} » est à APP_USER, {s.app_user} (.env)"
+    if database.encoding == "SQL_ASCII" and database.locale not in ("", "C"):
+        yield "SQL_ASCII ne se trie qu'avec « locale: C »"
+    elif database.encoding not in ("", "UTF8") and database.locale == "C.UTF-8":
+        yield f"C.UTF-8 ne va pas avec l'encodage {database.encoding} : « locale: C »"
+    if database.locale and database.lc_collate:
+        yield "« locale » (ICU) ou « lc_collate » (libc), pas les deux"
+    roles = (r.name for r in s.catalog.roles if database.name in dict(r.databases))
+    if database.encoding not in ("", "UTF8") and not "".join((database.name, *roles)).isascii():
+        # Their names are shared by all databases, in no encoding (PostgreSQL manual, 23.3.3).
+        yield f"en {database.encoding}, ni la base ni ses rôles n'ont d'accent dans leur nom"
+    if (cron := s.catalog.having("pg_cron")) and database in cron[1:]:
+        yield f"pg_cron ne sert qu'une base du cluster, et « {cron[0].name} » l'a déjà"
+
+
+def _parts(s: Settings, database: Database) -> Iterator[str]:
+    for extension in database.extensions:
+        package = PACKAGES.get(extension.name)
+        if package and not any(one.startswith(package) for one in s.pg_extensions):
+            line = f"PG_EXTENSIONS={','.join((*s.pg_extensions, package))}"
+            yield refusal(extension.line, f"{extension.name} demande, dans .env : {line}")
+    for server in database.servers:
+        same = s.catalog.foreign[server.relay_port] == (server.address, server.port)
+        if not same or (s.import_address and server.relay_port == s.import_port):
+            yield refusal(server.line, f"{server.name} : le relais ne le distingue pas d'un autre")
+
+
+def _slots(s: Settings, database: Database) -> Iterator[str]:
+    for slot in database.slots:
+        if next(one for one in s.catalog.slots if one.name == slot.name) is not slot:
+            yield refusal(slot.line, f"une autre base a déjà un slot {slot.name}")
+        if tuning.shared(s)["wal_level"] != "logical":
+            yield refusal(slot.line, "un slot demande wal_level=logical : ôtez-le de PG_SETTINGS")
+        if dict(s.pg_settings).get("hot_standby_feedback", "on").lower() in ("off", "false", "0"):
+            yield refusal(slot.line, "un slot demande hot_standby_feedback=on (PG_SETTINGS)")
+        if slot.role in s.databases.values():
+            yield refusal(
+                slot.line, f"« {slot.role} » y perdrait PgBouncer : prenez un compte à part"
+            )
+        if any(role.group for role in s.catalog.roles if role.name == slot.role):
+            yield refusal(slot.line, f"« {slot.role} » est un groupe : nommez un compte")
+
+
+def _role(s: Settings, role: Role) -> Iterator[str]:
+    internal = {getattr(s, name.lower()) for name, kind in KINDS.items() if kind == "user"}
+    name = role.name
+    if role.line and (name in (*SYSTEM_ROLES, *internal - {s.app_user}) or _ours(name)):
+        yield f"le rôle « {name} » est réservé à PostgreSQL ou au cluster : prenez un autre nom"
+    elif name.startswith("pg_"):
+        yield f"« {name} » : PostgreSQL garde les rôles en pg_ ; donnez plutôt un profil"
+    if role.group and (role.expires or role.connection_limit >= 0):
+        yield f"{name} : expires et connection_limit se donnent à un compte, pas à un groupe"
+    if name == s.app_user and (role.group or role.expires or s.catalog.networks(role)):
+        yield f"{name} (APP_USER) sert aux contrôles du cluster : ni groupe, ni réseaux, ni fin"
+
+
+def _memberships(s: Settings, role: Role) -> Iterator[str]:
+    name, known = role.name, {one.name: one for one in s.catalog.roles}
+    for database, _ in role.databases:
+        if database not in s.databases:
+            yield f"{name} : la base « {database} » n'est pas déclarée"
+    for group in role.groups:
+        if all(one.name != group for one in s.declared.roles):
+            yield f"{name} : le groupe « {group} » n'est pas déclaré (« +{group}: »)"
+        elif not known[group].group:
+            yield f"{name} : « {group} » est un compte, pas un groupe (« +{group}: »)"
+    profiles = {b: p for b, p in s.catalog.profiles(role).items() if b in s.databases}
+    owners = {s.databases[base] for base, profile in profiles.items() if profile is Profile.OWNER}
+    for base in (b for b, p in profiles.items() if p != Profile.OWNER and s.databases[b] in owners):
+        yield f"{name} a déjà les droits de {s.databases[base]}, qui a aussi « {base} »"
+    if role in s.catalog.groups_of(role):
+        yield f"« {name} » est son propre membre"
+
+
+def _derived(s: Settings) -> Iterator[str]:
+    """Yield the roles that bear the name of one that comes with a database."""
+    catalog = s.catalog
+    taken = {one.holder(p) for one in catalog.databases for p in SHARED}
+    taken |= {name for role in catalog.roles for name in {*catalog.accounts(role)} - {role.name}}
+    for role in catalog.roles:
+        if role.name in taken:
+            yield refusal(role.line, f"« {role.name} » est le nom d'un autre compte d'une base")
+
+
+def _connections(topology: Topology) -> Iterator[str]:
+    s = topology.settings
+    promised = sum(one.pool_size or s.pool_floor for one in s.catalog.databases)
+    needed = len(topology.pgbouncer) * (promised + s.lookup_connections) + PG_RESERVED + DIRECT
+    if promised > s.pgbouncer_pool_size and needed > s.pg_max_connections:
+        yield refusal(
+            s.catalog.databases[-1].line,
+            f"{len(s.databases)} bases ont droit à {promised} connexions par PgBouncer : portez "
+            f"PG_MAX_CONNECTIONS à {needed} dans .env",
+        )

@@ -1,0 +1,297 @@
+"""What the nodes are together: what contradicts itself is refused, what is unwise is told.
+
+The first datacentre of ``machines.yml`` is the preferred one; the others are remote.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from citadelle.model.settings import tuning
+from citadelle.model.topology import Topology, address_share
+from citadelle.model.topology.endpoints import PUBLISHED
+from citadelle.model.topology.inventory import KINDS, TITLES, Node, refusal
+from citadelle.model.validation import machine_rules
+
+# etcd needs a majority: an even number costs a machine and survives no loss more. More than five
+# members, or nine PostgreSQL, were never tried; each has ten addresses (networks.FIRST_HOST).
+ALLOWED = {"etcd": (1, 3, 5), "pg": range(2, 10), "haproxy": range(1, 9), "pgbouncer": range(1, 9)}
+ALLOWED |= {"backup": range(2), "watch": range(2)}
+# Direct connections without which 5000 serves nobody: a migration, a backup by four jobs, a LISTEN.
+DIRECT_MINIMUM = 10
+# With fewer members of etcd, more datacentres leave one without any.
+FEW_DATACENTERS = 3
+
+
+def refused(topology: Topology) -> Iterator[str]:
+    """Yield, in French, each contradiction, with its line and its reason."""
+    if problems := [p for rule in COUNTED for p in rule(topology)]:
+        yield from problems
+        return
+    for rule in REFUSED:
+        yield from rule(topology)
+    if len(topology.machines) > 1:
+        yield from machine_rules.refused(topology)
+    yield from machine_rules.virtual_address(topology)
+
+
+def warned(topology: Topology) -> Iterator[str]:
+    """Yield, in French, what is possible but has a price that the operator must know."""
+    for rule in WARNED:
+        yield from rule(topology)
+
+
+def _at(topology: Topology, kind: str, site: str) -> list[Node]:
+    """Return the nodes of one kind in one datacentre."""
+    return [node for node in topology.places.of(kind) if node.datacenter == site]
+
+
+def _here(topology: Topology) -> list[Node]:
+    """Return PostgreSQL in the preferred datacentre."""
+    return _at(topology, "pg", topology.preferred_datacenter)
+
+
+def _away(topology: Topology) -> list[Node]:
+    """Return PostgreSQL in the other datacentres."""
+    return [node for node in topology.places.of("pg") if topology.is_remote(node.name)]
+
+
+def _takers(topology: Topology) -> list[Node]:
+    """Return who may ever be promoted without a human: synchronous, and not of rank 0."""
+    asynchronous = topology.settings.remote_replication == "asynchrone"
+    eligible = _here(topology) if asynchronous else [*_here(topology), *_away(topology)]
+    return [node for node in eligible if node.priority]
+
+
+def _names(nodes: Sequence[Node]) -> str:
+    return ", ".join(node.name for node in nodes)
+
+
+def _majority(topology: Topology) -> int:
+    return len(topology.etcd) // 2 + 1
+
+
+def _numbers_are_allowed(topology: Topology) -> Iterator[str]:
+    for kind in KINDS:
+        nodes, allowed = topology.places.of(kind), ALLOWED[kind]
+        if len(nodes) not in allowed:
+            wanted = "1, 3 ou 5" if kind == "etcd" else f"de {allowed[0]} à {allowed[-1]}"
+            line = nodes[-1].line if nodes else topology.places.machines[0].line
+            yield refusal(line, f"{len(nodes)} {TITLES[kind]}, il en faut {wanted}")
+
+
+def _ports_suffice(topology: Topology) -> Iterator[str]:
+    """The k-th load balancer of a machine takes the k-th port of each list, a PgBouncer too."""
+    for variable, kind in PUBLISHED.values():
+        ports = getattr(topology.settings, variable)
+        for machine in topology.places.machines:
+            nodes = [n for n in topology.places.of(kind) if n.machine == machine.name]
+            if len(nodes) > len(ports):
+                yield (
+                    f".env : {variable.upper()} a {len(ports)} ports pour {len(nodes)} "
+                    f"{TITLES[kind]} sur {machine.name} : ajoutez-en"
+                )
+
+
+def _sites_are_used(topology: Topology) -> Iterator[str]:
+    sites, line = topology.places.datacenters, topology.places.line
+    most = max(FEW_DATACENTERS, len(topology.etcd))
+    for site, count in Counter(sites).items():
+        if count > 1:
+            yield refusal(line, f"datacenters nomme {site} {count} fois")
+    if len(sites) > most:
+        text = f"datacenters compte {len(sites)} centres, {most} au plus"
+        yield refusal(line, f"{text} : il n'y a que {len(topology.etcd)} membres d'etcd")
+    used = {node.datacenter for node in topology.places.nodes}
+    for site in dict.fromkeys(site for site in sites if site not in used):
+        yield refusal(line, f"datacenters nomme {site}, où aucun nœud ne se trouve : retirez-le")
+
+
+def _quorum_is_not_remote(topology: Topology) -> Iterator[str]:
+    """A remote site that holds the majority stops the preferred one when the link breaks."""
+    for site in dict.fromkeys(topology.places.datacenters[1:]):
+        members = _at(topology, "etcd", site)
+        if len(members) >= _majority(topology):
+            count = f"{len(members)} sur {len(topology.etcd)}, {_names(members)}"
+            yield refusal(
+                members[-1].line,
+                f"{site} a la majorité d'etcd ({count}) : la perte de ce site ou du lien "
+                f"arrêterait {topology.preferred_datacenter}",
+            )
+
+
+def _lonely(topology: Topology) -> bool:
+    return len(_here(topology)) == 1 and topology.settings.remote_replication == "asynchrone"
+
+
+def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
+    """Without a second node there, no synchronous standby exists unless the remote may be one."""
+    site, line = topology.preferred_datacenter, topology.places.of("pg")[0].line
+    if not _here(topology):
+        text = f"aucun PostgreSQL dans {site}, le centre préféré, où vit le primaire"
+        yield refusal(line, text)
+    elif _lonely(topology):
+        yield refusal(
+            line,
+            f"un seul PostgreSQL dans {site} : placez-y un second ou REMOTE_REPLICATION=synchrone "
+            "dans .env, sinon aucun réplica ne peut être synchrone",
+        )
+
+
+def _priorities_follow_the_synchronous_set(topology: Topology) -> Iterator[str]:
+    """Only a synchronous standby is ever promoted: ranks that hope for another one mislead."""
+    here, everyone = _here(topology), topology.places.of("pg")
+    takers, replication = _takers(topology), topology.settings.remote_replication
+    line = everyone[-1].line
+    if not any(node.priority for node in everyone):
+        yield refusal(line, f"priority de {_names(everyone)} : 0, personne ne serait jamais promu")
+    elif here and not any(node.priority for node in here):
+        yield refusal(
+            here[-1].line,
+            f"aucun nœud de {topology.preferred_datacenter} n'est promouvable (priority: 0) : le "
+            "primaire finirait dans un autre centre, sans retour",
+        )
+    elif len(takers) == 1 and not _lonely(topology):
+        yield refusal(
+            line,
+            f"seul {takers[0].name} est promouvable parmi les nœuds synchrones : personne ne "
+            f"prendrait sa suite (priority: 0, REMOTE_REPLICATION={replication})",
+        )
+    yield from _remote_ranks_below(topology)
+
+
+def _remote_ranks_below(topology: Topology) -> Iterator[str]:
+    ranked = [node for node in _here(topology) if node.priority]
+    if not ranked:
+        return
+    lowest = min(ranked, key=lambda node: node.priority)
+    for node in _away(topology):
+        if node.priority >= lowest.priority:
+            yield refusal(
+                node.line,
+                f"priority de {node.name} = {node.priority} ({node.datacenter}) doit être "
+                f"inférieure à celle de {lowest.name} = {lowest.priority} ({lowest.datacenter}) : "
+                "le centre préféré passe d'abord",
+            )
+
+
+def _clients_leave_room(topology: Topology) -> Iterator[str]:
+    """One address never fills an entrance: others still enter."""
+    s, direct = topology.settings, topology.direct_connections
+    if direct < DIRECT_MINIMUM:
+        yield (
+            f".env : PG_MAX_CONNECTIONS = {s.pg_max_connections} laisse {max(direct, 0)} "
+            "connexions directes, une fois les PgBouncer servis : augmentez-le de "
+            f"{DIRECT_MINIMUM - direct}, ou baissez PGBOUNCER_POOL_SIZE"
+        )
+    elif s.haproxy_clients_per_address > (share := address_share(direct)):
+        yield (
+            f".env : HAPROXY_CLIENTS_PER_ADDRESS = {s.haproxy_clients_per_address} dépasse "
+            f"{share}, les trois quarts des {direct} connexions directes (PG_MAX_CONNECTIONS, "
+            "moins celles des PgBouncer) : baissez-le, ou augmentez PG_MAX_CONNECTIONS"
+        )
+
+
+def _disks_are_apart(topology: Topology) -> Iterator[str]:
+    """A disk that is mounted within another would be « other data » there."""
+    disks = [(node, path) for node in topology.places.nodes for _, path in node.disks]
+    for node, path in disks:
+        for outer in sorted({path for other, path in disks if other.machine == node.machine}):
+            if path.startswith(f"{outer}/"):
+                yield refusal(node.line, f"{node.name} : {path} est dans {outer}, un autre disque")
+
+
+def _single_points(topology: Topology) -> Iterator[str]:
+    for kind in ("etcd", "haproxy", "pgbouncer"):
+        if len(topology.of(kind)) == 1:
+            yield f"un seul {TITLES[kind]} : sa panne, ou sa mise à jour, coupe un service"
+
+
+def _quorum_survives_elsewhere(topology: Topology) -> Iterator[str]:
+    for site in topology.places.datacenters[1:]:
+        if _at(topology, "pg", site) and not _at(topology, "etcd", site):
+            yield (
+                f"{site} a un PostgreSQL et aucun etcd : après la perte de "
+                f"{topology.preferred_datacenter}, il n'y resterait aucune copie d'etcd"
+            )
+
+
+def _takeover_needs_one_witness(topology: Topology) -> Iterator[str]:
+    """`invoke dr.promote` makes a quorum of the one member that is left."""
+    preferred = topology.preferred_datacenter
+    away = [node for node in topology.places.of("etcd") if node.datacenter != preferred]
+    if 1 < len(away) < _majority(topology):
+        yield (
+            f"{len(away)} membres d'etcd hors de {preferred}, sans la majorité : après sa perte, "
+            "« invoke dr.promote » ne saurait refaire le quorum que d'un seul"
+        )
+
+
+def _third_site_decides(topology: Topology) -> Iterator[str]:
+    preferred, replication = topology.preferred_datacenter, topology.settings.remote_replication
+    if len(topology.places.datacenters) < FEW_DATACENTERS:
+        return
+    if len(_at(topology, "etcd", preferred)) >= _majority(topology):
+        yield (
+            f"trois centres, mais {preferred} a la majorité d'etcd : sa perte arrête tout "
+            "comme avec deux centres ; un etcd par centre la rend supportable"
+        )
+    elif replication != "synchrone":
+        yield (
+            f"trois centres et REMOTE_REPLICATION={replication} : à la perte de "
+            f"{preferred}, etcd survit mais personne n'est promu sans un humain"
+        )
+
+
+def _preferred_datacenter_alone_takes_over(topology: Topology) -> Iterator[str]:
+    eligible = [node for node in _here(topology) if node.priority]
+    if len(eligible) == 1 and len(_takers(topology)) > 1:
+        yield (
+            f"{eligible[0].name} est seul promouvable dans {topology.preferred_datacenter} : à sa "
+            "première panne, le primaire passe dans un autre centre"
+        )
+
+
+def _entrances_are_near(topology: Topology) -> Iterator[str]:
+    sites = topology.places.datacenters
+    for kind in ("haproxy", "pgbouncer"):
+        for site in sites:
+            if _at(topology, "pg", site) and not _at(topology, kind, site):
+                yield (
+                    f"{site} a un PostgreSQL et aucun {TITLES[kind]} : ses clients passent par "
+                    "un autre centre, et n'ont plus d'entrée si celui-ci est perdu"
+                )
+    for site in sites:
+        if _at(topology, "pgbouncer", site) and not _at(topology, "haproxy", site):
+            yield f"{site} a un PgBouncer et aucun HAProxy : chaque requête fait un détour"
+
+
+def _synchronous_link_costs(topology: Topology) -> Iterator[str]:
+    if _away(topology) and topology.settings.remote_replication == "synchrone":
+        yield (
+            "REMOTE_REPLICATION=synchrone : chaque commit attend le lien entre les centres, et une "
+            "dizaine de secondes quand il se rompt"
+        )
+
+
+# The others need these to hold.
+COUNTED = (_numbers_are_allowed, _ports_suffice)
+REFUSED = (
+    _sites_are_used,
+    _quorum_is_not_remote,
+    _preferred_datacenter_has_a_pair,
+    _priorities_follow_the_synchronous_set,
+    _clients_leave_room,
+    _disks_are_apart,
+)
+WARNED = (
+    _single_points,
+    _quorum_survives_elsewhere,
+    _takeover_needs_one_witness,
+    _third_site_decides,
+    _preferred_datacenter_alone_takes_over,
+    _entrances_are_near,
+    _synchronous_link_costs,
+    lambda topology: tuning.oversized(topology.settings),
+)

@@ -1,0 +1,73 @@
+"""What several machines must be together: apart, and each entered by its own address and ports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import IPv4Address
+
+from citadelle.model.network.flows import published
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import KINDS, TITLES, kind_of, refusal
+
+
+def refused(topology: Topology) -> Iterator[str]:
+    """Yield, in French, each contradiction, with its line and its reason."""
+    yield from _machines_are_apart(topology)
+    yield from _ports_are_distinct(topology)
+
+
+def virtual_address(topology: Topology) -> Iterator[str]:
+    """Yield why no two machines could pass VIRTUAL_ADDRESS to each other."""
+    if (wanted := topology.settings.virtual_address) is None:
+        return
+    start = f".env : VIRTUAL_ADDRESS = {wanted}"
+    known = {machine.address: machine.name for machine in topology.machines if machine.address}
+    if not topology.several:
+        yield f"{start} demande plusieurs machines (docs/machines.md) ; sur une seule, BIND_ADDRESS"
+    elif topology.vip in known:
+        yield f"{start} est l'adresse de {known[topology.vip]} : prenez-en une libre"
+    elif wanted.ip in topology.settings.subnet:
+        yield f"{start} est dans SUBNET : prenez-la dans le réseau des machines"
+    elif not any(IPv4Address(address) in wanted.network for address in known):
+        yield f"{start} est hors du réseau des machines ({', '.join(known)})"
+    elif len(topology.vip_nodes) <= 1:
+        able = ", ".join(topology.machine(node).name for node in topology.vip_nodes) or "aucune"
+        yield (
+            f"{start} : il faut dans {wanted.network} deux machines qui aient chacune un HAProxy "
+            f"et un PgBouncer (machines.yml : {able})"
+        )
+
+
+def _machines_are_apart(topology: Topology) -> Iterator[str]:
+    """What is on one machine dies together; each needs its own address to be reached."""
+    places = topology.places
+    seen: dict[str, str] = {}
+    ways: dict[str, str] = {}
+    for machine in places.machines:
+        if first := ways.get(machine.ssh):
+            same = f"même « ssh » que {first}" if machine.ssh else f"sans « ssh », comme {first}"
+            yield refusal(machine.line, f"{machine.name} : {same}, ce serait la même machine")
+        ways[machine.ssh] = machine.name
+        if not machine.address:
+            yield refusal(machine.line, f"{machine.name} : address manque, les autres l'emploient")
+        elif first := seen.get(machine.address):
+            yield refusal(machine.line, f"{machine.name} a l'adresse de {first}")
+        seen[machine.address] = machine.name
+        for kind in KINDS:
+            both = [node for node in places.of(kind) if node.machine == machine.name]
+            if len(both) > 1:
+                names = ", ".join(node.name for node in both)
+                text = f"{names} sur {machine.name} mourraient ensemble : un {TITLES[kind]}"
+                yield refusal(both[-1].line, f"{text} par machine")
+
+
+def _ports_are_distinct(topology: Topology) -> Iterator[str]:
+    """A machine has one address, on which all its nodes are entered."""
+    for machine in topology.places.machines:
+        own = (node.name for node in topology.places.nodes if node.machine == machine.name)
+        seen: dict[int, str] = {}
+        for name in (port for kind in dict.fromkeys(map(kind_of, own)) for port in published(kind)):
+            number = int(getattr(topology.settings, name.lower()))
+            if first := seen.get(number):
+                yield f".env : {first} et {name} = {number}, tous deux publiés par {machine.name}"
+            seen[number] = name

@@ -1,0 +1,193 @@
+"""The review of rights: who may do what, in which database, from where.
+
+Read from the primary's catalogue and from the hba files in service, never from databases.yml: what
+was granted by hand is there too. Only the catalogue is read, so no application's code runs.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import quoting
+from citadelle.observe.rights import hba_rules
+from citadelle.observe.rights.hba_rules import Line
+
+POOLER_HBA = "/etc/citadelle/pgbouncer_hba.conf"
+EVERYTHING = "tout"
+CLUSTER = """
+SELECT json_build_object(
+  'hba', pg_read_file(current_setting('hba_file')),
+  'databases', (SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn),
+  'accounts', (SELECT json_agg(json_build_object('oid', r.oid::int8, 'name', rolname,
+      'password', rolpassword IS NOT NULL, 'expired', coalesce(rolvaliduntil < now(), false),
+      'until', to_char(nullif(rolvaliduntil, 'infinity') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'),
+      'powers', array_remove(ARRAY[CASE WHEN rolsuper THEN 'SUPERUSER' END,
+        CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+        CASE WHEN rolreplication THEN 'REPLICATION' END,
+        CASE WHEN rolbypassrls THEN 'BYPASSRLS' END], NULL),
+      'groups', ARRAY(SELECT g.rolname FROM pg_roles g WHERE NOT r.rolsuper AND g.oid <> r.oid
+        AND pg_has_role(r.oid, g.oid, 'MEMBER') ORDER BY 1)) ORDER BY rolname)
+    FROM pg_authid r WHERE rolcanlogin));
+"""
+# By account that may connect. It has the rights of each role that it may become (SET ROLE) too.
+# Accounts go by their number: their names are in no database's encoding.
+DATABASE = """
+SET jit = off;
+WITH acting AS MATERIALIZED (
+  SELECT a.oid AS account, r.oid AS role FROM pg_roles a JOIN pg_roles r
+    ON a.oid = r.oid
+    OR pg_has_role(a.oid, r.oid, 'SET') AND (r.rolsuper OR NOT pg_has_role(a.oid, r.oid, 'USAGE'))
+  WHERE a.rolcanlogin AND NOT a.rolsuper
+    AND has_database_privilege(a.oid, current_database(), 'CONNECT')
+), schemas AS MATERIALIZED (
+  SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'
+), relations AS MATERIALIZED (
+  SELECT c.oid, c.relowner, nspname, relname, n.oid AS schema,
+    count(*) OVER (PARTITION BY n.oid) AS siblings
+  FROM pg_class c JOIN schemas n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f')
+), held AS (
+  SELECT account, 0 AS kind, ''::name AS schema, ''::name AS name, 0 AS siblings, rank, one
+  FROM acting, unnest('{CONNECT,CREATE,TEMPORARY}'::text[]) WITH ORDINALITY AS w (one, rank)
+  WHERE has_database_privilege(role, current_database(), one)
+  UNION SELECT account, 1, nspname, '', 0, 1, 'CREATE' FROM acting, schemas
+  WHERE has_schema_privilege(role, oid, 'CREATE')
+  UNION SELECT account, 2, nspname, relname, siblings, rank, CASE
+    WHEN one = 'OWNER' THEN one
+    WHEN has_table_privilege(role, oid, one) THEN one ELSE one || ' (colonnes)' END
+  FROM acting, relations, unnest('{OWNER,SELECT,INSERT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER,
+    MAINTAIN}'::text[]) WITH ORDINALITY AS w (one, rank)
+  WHERE has_schema_privilege(role, schema, 'USAGE') AND CASE
+    WHEN one = 'OWNER' THEN pg_has_role(role, relowner, 'USAGE')
+    WHEN one IN ('SELECT', 'INSERT', 'UPDATE', 'REFERENCES')
+      THEN has_any_column_privilege(role, oid, one)
+    ELSE has_table_privilege(role, oid, one) END
+  UNION SELECT account, 3, nspname, proname, 0, 1, 'EXECUTE'
+  FROM acting, pg_proc p JOIN schemas n ON n.oid = pronamespace
+  WHERE prosecdef AND has_schema_privilege(role, n.oid, 'USAGE')
+    AND has_function_privilege(role, p.oid, 'EXECUTE')
+), objects AS (
+  SELECT account, kind, schema, name, siblings, string_agg(one, ', ' ORDER BY rank, one) AS rights
+  FROM held GROUP BY 1, 2, 3, 4, 5
+), summed AS (
+  -- The same rights on all the tables of a schema are one row.
+  SELECT DISTINCT account, kind, schema, rights, CASE WHEN siblings > 1
+    AND count(*) OVER (PARTITION BY account, kind, schema, rights) = siblings
+    THEN '' ELSE name END AS name, siblings FROM objects
+)
+-- In SQL_ASCII, a name may be any bytes.
+SELECT CASE WHEN getdatabaseencoding() = 'SQL_ASCII' THEN json_build_array(account::int8, kind,
+    encode(convert_to(schema, 'SQL_ASCII'), 'escape'),
+    encode(convert_to(name, 'SQL_ASCII'), 'escape'), siblings, rights)
+  ELSE json_build_array(account::int8, kind, schema, name, siblings, rights) END
+FROM summed ORDER BY account, kind, schema, name;
+"""
+KINDS = ("base", "schéma", "table ou vue", "fonction SECURITY DEFINER")
+
+
+@dataclass(frozen=True)
+class Right:
+    """What an account may do to one thing of a database."""
+
+    kind: str
+    schema: str
+    name: str
+    rights: str
+
+
+@dataclass(frozen=True)
+class Access:
+    """An account in a database; without ``sources``, its rights are there and it cannot enter."""
+
+    database: str
+    sources: list[str]
+    rights: list[Right]
+
+
+@dataclass(frozen=True)
+class Account:
+    """A role that may log in; ``until`` is the end of its password, in UTC."""
+
+    name: str
+    powers: list[str]
+    groups: list[str]
+    until: str
+    accesses: list[Access]
+
+
+def review(cluster: Cluster, leader: str, tell: Callable[[str], None]) -> list[Account]:
+    """Return every account, by name."""
+    found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
+    sources = _Sources(cluster, hba_rules.lines(found["hba"]), _pooler_lines(cluster))
+    held = {}
+    for database in found["databases"]:
+        tell(database)
+        held[database] = _rights(cluster, leader, database)
+    accounts = []
+    for one in found["accounts"]:
+        everything = [Right(KINDS[0], "", "", EVERYTHING)] if "SUPERUSER" in one["powers"] else []
+        accesses = [
+            Access(database, [*dict.fromkeys(sources.of(one, database))], rights)
+            for database, own in held.items()
+            if (rights := everything or own.get(one["oid"]))
+        ]
+        until = one["until"] or ""
+        accounts.append(Account(one["name"], one["powers"], one["groups"], until, accesses))
+    return accounts
+
+
+def _rights(cluster: Cluster, leader: str, database: str) -> dict[int, list[Right]]:
+    topology = cluster.topology
+    said = run_sql(topology, leader, DATABASE, database=database, seconds=CHECKPOINT_SECONDS)
+    found: dict[int, list[Right]] = {}
+    for row in filter(None, said.split("\n")):
+        account, kind, schema, name, siblings, rights = json.loads(row)
+        what = f"les {siblings} tables et vues" if siblings and not name else KINDS[kind]
+        shown = "propriétaire" if rights.startswith("OWNER") else rights
+        found.setdefault(account, []).append(Right(what, schema, name, shown))
+    return found
+
+
+def _pooler_lines(cluster: Cluster) -> list[Line]:
+    """Return those of the first pooler that answers: PostgreSQL does not see its clients."""
+    for pooler in cluster.pgbouncer:
+        try:
+            text = engine.execute(cluster.topology.container(pooler), "cat", POOLER_HBA)
+        except CitadelleError:
+            continue
+        return hba_rules.lines(text)
+    raise CitadelleError("Aucun PgBouncer ne dit qui il admet : « invoke status ».")
+
+
+@dataclass(frozen=True)
+class _Sources:
+    cluster: Cluster
+    server: list[Line]
+    pooler: list[Line]
+
+    def of(self, account: dict[str, Any], database: str) -> Iterator[str]:
+        """Yield from where an account enters a database, and by what proof."""
+        poolers = {f"{address}/32" for address in self.cluster.topology.pooler_addresses()}
+        name, usable = account["name"], account["password"] and not account["expired"]
+        found = [
+            line
+            for line in hba_rules.ways(self.server, name, account["groups"], [database])
+            if usable or line.method != "scram-sha-256"
+        ]
+        admitted = [line for line in found if line.method != "reject"]
+        entries = [quoting.entry(database, suffix) for suffix in quoting.ENTRIES]
+        # As citadelle.pgbouncer_lookup (config/postgresql/schema.sql.j2).
+        refused = {"SUPERUSER", "REPLICATION", "BYPASSRLS"} & {*account["powers"]}
+        pooled = [*hba_rules.ways(self.pooler, name, (), entries)] if usable else []
+        if refused or not any(line.address in (*poolers, "all") for line in admitted):
+            pooled = []
+        for line in found if admitted else ():
+            if not (pooled and line.address in poolers):
+                yield hba_rules.shown(line)
+        yield from (f"par PgBouncer, {hba_rules.shown(line)}" for line in pooled)

@@ -1,0 +1,103 @@
+"""An etcd that is full, or beyond repair. It holds roles only: no application's data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from citadelle.apply import bootstrap
+from citadelle.apply.nodes import etcd_member
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import dcs, etcd
+from citadelle.clients.etcd import Etcd, EtcdError
+from citadelle.deploy import compose, containers
+from citadelle.machines import preflight
+from citadelle.model.cluster import Cluster
+from citadelle.observe import diagnosis
+from citadelle.observe.operations import dr_state
+
+# First words of the keys of Patroni 4.1, and of ours.
+KNOWN = frozenset(
+    {"config", "failover", "failsafe", "history", "initialize", "leader", "members", "optime"}
+    | {"status", "sync", "copies", "copying", "health", "quarantine", "succession"}
+)
+EVERY_KEY = {"key": "AA==", "range_end": "AA==", "keys_only": True}
+# etcd's --max-txn-ops.
+BATCH = 128
+
+
+def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
+    """Give back its space and lift NOSPACE; keys of others go only if needed, and ``confirmed``."""
+    members = [m.name for m in Etcd(cluster).members() if m.healthy or m.alarm]
+    if 2 * len(members) <= len(cluster.etcd):
+        raise CitadelleError("etcd n'a pas sa majorité : « invoke up » relance ses membres.")
+    client = etcd_member.root(cluster, members)
+    _shrink(client, steps)
+    if _crowded(client) and (keys := _foreign(client)):
+        confirmed([dcs.decoded(key) for key in keys])
+        with steps.step("Clés étrangères supprimées"):
+            for start in range(0, len(keys), BATCH):
+                batch = [{"request_delete_range": {"key": k}} for k in keys[start : start + BATCH]]
+                client.call("/kv/txn", {"success": batch})
+        _shrink(client, steps)
+    if _crowded(client):
+        raise CitadelleError(
+            "etcd reste plein, sans doute de baux (docs/securite.md) : « invoke etcd.repair "
+            "--reset » le refait à neuf."
+        )
+    with steps.step("Alarme levée, etcd écrit"):
+        for alarm in client.call("/maintenance/alarm", {"action": "GET"}).get("alarms", []):
+            if alarm["alarm"] == "NOSPACE":
+                client.call("/maintenance/alarm", alarm | {"action": "DEACTIVATE"})
+        client.call("/lease/grant", {"TTL": 1})
+        wait_until(lambda: " ".join(etcd.alarms(cluster)) or None, "etcd", etcd.QUORUM_SECONDS)
+
+
+def _shrink(client: Etcd, steps: Steps) -> None:
+    with steps.step("Historique compacté, chaque membre défragmenté"):
+        revision = client.call("/maintenance/status", {})["header"]["revision"]
+        try:
+            client.call("/kv/compaction", {"revision": revision, "physical": True})
+        except EtcdError as error:
+            if "has been compacted" not in str(error):
+                raise
+        for member in sorted(map(client.member, client.nodes), key=lambda one: one.leader):
+            client.call("/maintenance/defragment", {}, (member.name,))
+
+
+def _crowded(client: Etcd) -> bool:
+    """Tell whether a member still takes more than half of its quota."""
+    return any(
+        2 * int(client.call("/maintenance/status", {}, (node,))["dbSize"])
+        > (client.counter(node, "etcd_server_quota_backend_bytes") or 0)
+        for node in client.nodes
+    )
+
+
+def _foreign(client: Etcd) -> list[str]:
+    start = etcd.prefix(client.topology)
+    keys = (row["key"] for row in client.call("/kv/range", {**EVERY_KEY}).get("kvs", []))
+    ours = tuple(f"{start}{name}/" for name in KNOWN)
+    return [key for key in keys if not f"{dcs.decoded(key)}/".startswith(ours)]
+
+
+def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
+    """Erase every member; `up` then finds the primary in PostgreSQL's own data."""
+    dr_state.refuse(cluster.home, "Refaire etcd")
+    preflight.check(cluster)
+    if silent := containers.look(cluster)[1]:
+        raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
+    try:
+        held = [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]
+    except CitadelleError:  # which may be why it is reset
+        held = []
+    if held:
+        raise CitadelleError(f"{held[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord.")
+    confirmed()
+    with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
+        bootstrap.stop_postgres(cluster)
+        compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
+        for node in cluster.etcd:
+            etcd_member.wipe(cluster, node)
+            etcd_member.start_as(cluster, node, "new", cluster.etcd)
+    return bootstrap.up(cluster)

@@ -1,0 +1,126 @@
+"""A forced promotion: etcd has its quorum, and all who had every acknowledged write are lost."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from citadelle.apply import bootstrap, readiness
+from citadelle.apply.nodes import election
+from citadelle.apply.nodes.election import Position
+from citadelle.base import progress
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.clients import dcs, etcd_users
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.observe import diagnosis
+from citadelle.recovery.dr import assessment, catch_up, closed_replica, data_loss, promote
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Who would be promoted, and at what cost."""
+
+    keys: dcs.Keys
+    node: str
+    survivors: dict[str, Position]
+    absent: list[str]
+    loss: data_loss.Bound
+
+    @property
+    def left_out(self) -> list[str]:
+        """Who may have writes that the next primary has not."""
+        own = self.survivors[self.node]
+        return [*self.absent, *(node for node, end in self.survivors.items() if end > own)]
+
+    @property
+    def sentence(self) -> str:
+        """What must be typed."""
+        return f"promouvoir {self.node}, perte acceptée"
+
+
+def prepare(cluster: Cluster) -> Plan:
+    """Look, and change nothing; CitadelleError when no promotion has to be forced, or can be."""
+    if not any(member.healthy for member in Etcd(cluster).members()):
+        raise CitadelleError(
+            "etcd ne sert pas : voir « invoke status » ; un centre perdu : « invoke dr.promote »."
+        )
+    if etcd_users.is_blank(cluster):
+        raise CitadelleError(f"{diagnosis.ETCD_LOST}.")
+    keys = dcs.read(cluster)
+    if leader := keys.texts.get("leader"):
+        raise CitadelleError(
+            f"{leader} tient le verrou : « invoke switchover » change de primaire sans perte. "
+            f"S'il vient de mourir, son bail finit dans {cluster.settings.patroni_ttl} s au plus."
+        )
+    if not (why := diagnosis.nobody_promoted(cluster.topology, keys)):
+        raise CitadelleError("Patroni peut promouvoir un nœud sans perte : voir « invoke status ».")
+    if why == diagnosis.PAUSED:
+        raise CitadelleError(f"{why}.")
+    running = [
+        node
+        for node in cluster.pg
+        if not assessment.remote(cluster, node).problem or closed_replica.is_closed(cluster, node)
+    ]
+    # One without data has nothing to keep, and copies the next primary.
+    empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
+    absent = [node for node in cluster.pg if node not in (*running, *empty)]
+    _refuse_living(cluster, absent)
+    found = {node: closed_replica.position(cluster, node) for node in running}
+    node = election.most_advanced(cluster.topology, election.on_branch(cluster, found))
+    ended = assessment.stopped(cluster.topology, absent)
+    has, optime = (
+        assessment.running_or_stopped(cluster, node).received,
+        keys.json("status").get("optime"),
+    )
+    loss = data_loss.bound(has, optime, ended or datetime.now(UTC), ended=bool(ended))
+    return Plan(keys, node, found, absent, loss)
+
+
+def _refuse_living(cluster: Cluster, nodes: list[str]) -> None:
+    for node in nodes:
+        if said := assessment.answer(cluster, node)[0]:
+            raise CitadelleError(
+                f"{node} n'est pas perdu ({said}), et peut avoir plus d'écritures. Attendez qu'il "
+                "démarre ; pour vous en passer, sur sa machine : "
+                f"« docker stop {cluster.topology.container(node)} »."
+            )
+
+
+def show(plan: Plan) -> None:
+    """Print what was seen and what would be done."""
+    grid = progress.table("Promotion forcée", "Nœud", "WAL rejoué", "Deviendrait")
+    fates = dict.fromkeys(plan.left_out, "en quarantaine, données gardées") | {
+        plan.node: "primaire"
+    }
+    for node in sorted([*plan.survivors, *plan.absent]):
+        grid.add_row(node, str(plan.survivors.get(node, "muet")), fates.get(node, "réplica"))
+    console.print(grid)
+    console.print(f"Perte possible : {plan.loss}.")
+
+
+def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
+    """Promote; nothing is if a primary has come back meanwhile."""
+    if archive and cluster.topology.backup:
+        with steps.step(f"{plan.node} rejoue le WAL archivé"):
+            if not catch_up.replay(cluster, plan.node):
+                raise CitadelleError(
+                    "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
+                    "promu. Relancez-le, ou ajoutez --without-archive."
+                )
+        has = assessment.running_or_stopped(cluster, plan.node).received
+        optime = plan.keys.json("status").get("optime")
+        left = data_loss.bound(has, optime, plan.loss.until, ended=plan.loss.ended)
+        console.print(f"  Perte possible désormais : {left}.")
+    with steps.step(f"{plan.node} promu"):
+        _refuse_living(cluster, plan.absent)
+        election.appoint(cluster, plan.keys, plan.node, plan.left_out)
+        closed_replica.promote(cluster, plan.node)
+        readiness.wait_primary(cluster)
+    if len({*plan.survivors} - {*plan.left_out}) == 1:
+        bootstrap.suspend_strict(cluster)
+    with steps.step("Écriture par chaque entrée"):
+        promote.wait_entrances(cluster)
+    console.print(f"{Patroni(cluster).require_leader()} est le primaire.")

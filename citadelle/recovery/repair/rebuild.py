@@ -1,0 +1,188 @@
+"""One node's data replaced by those of the others: a PostgreSQL replica, or a member of etcd."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
+
+from citadelle.apply import bootstrap, readiness
+from citadelle.apply.nodes import etcd_member
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import dcs, engine, pgbackrest, postgres
+from citadelle.clients.etcd import Etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.machines import data_volumes
+from citadelle.model.cluster import Cluster
+from citadelle.observe import copying, words
+from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.recovery.repair import etcd_repair
+
+STOP_SECONDS, LOOK_SECONDS = 60, 5
+# Without WAL it would wait for the repository; that this WAL is gone by the end says nothing.
+TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
+WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
+# pg_control first: what an interruption leaves cannot be started.
+WIPE = (
+    f"{data_volumes.OWN}; rm -f {data_volumes.PGDATA}/global/pg_control; "
+    f"find {data_volumes.PGDATA} -mindepth 1 -delete"
+)
+SENT = "SELECT pg_size_pretty(max(backup_streamed)) FROM pg_stat_progress_basebackup"
+STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
+
+
+def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    """Rebuild it; CitadelleError, with its data whole, unless the others have all of them."""
+    bootstrap.require_known(cluster.topology, node)
+    dr_state.refuse(cluster.home, f"Refaire {node}")
+    maintenance_state.refuse(cluster, node)
+    if node in cluster.etcd:
+        _member(cluster, node, confirmed, steps)
+    elif node in cluster.pg:
+        _replica(cluster, node, confirmed, steps)
+    else:
+        raise CitadelleError(
+            f"{node} n'est ni un PostgreSQL ni un membre d'etcd : « invoke restart {node} »."
+        )
+
+
+def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    _majority(cluster, node)
+    confirmed()
+    others = _majority(cluster, node)
+    with steps.step(f"{node} quitte le quorum, et y revient vide"):
+        client = etcd_member.root(cluster, others)
+        if client.member(node).leader:
+            client.move_leader(node, others[0])
+        etcd_member.replace(cluster, node, client)
+        advice = f"Voir « invoke logs --node {node} »."
+        wait_until(lambda: _behind(client, node), node, etcd_member.MEMBER_SECONDS, advice)
+    # It has replayed etcd's log: a former overflow in there raises NOSPACE again, for all members.
+    if client.member(node).alarm == "NOSPACE":
+        etcd_repair.reclaim(cluster, _keep_keys, steps)
+
+    def unhealthy() -> str | None:
+        member = client.member(node)
+        return None if member.healthy else member.problem
+
+    wait_until(unhealthy, node, etcd_member.MEMBER_SECONDS, advice)
+
+
+def _behind(client: Etcd, node: str) -> str | None:
+    """Write through a member, which answers once it has applied all that came before."""
+    try:
+        client.call("/lease/grant", {"TTL": 1}, (node,))
+    except CitadelleError as error:
+        return None if "space exceeded" in str(error) else str(error)
+    return None
+
+
+def _keep_keys(_keys: list[str]) -> None:
+    raise CitadelleError("etcd est plein (NOSPACE) de clés étrangères : « invoke etcd.repair ».")
+
+
+def _majority(cluster: Cluster, node: str) -> list[str]:
+    """Return the other members that vote; CitadelleError unless they are a quorum."""
+    voters = [m.name for m in Etcd(cluster).members() if m.healthy and not m.learner]
+    others = [name for name in voters if name != node]
+    if 2 * len(others) <= len(cluster.etcd):
+        raise CitadelleError(
+            f"Sans {node}, etcd n'a pas de majorité : rien n'a été touché. Relancez d'abord les "
+            "autres (« invoke up ») ; leurs données perdues, « invoke etcd.repair --reset »."
+        )
+    return others
+
+
+def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
+    _source(cluster, node)
+    restore_state.refuse(cluster)
+    # A copy under way is waited for, not begun again.
+    if not _copied(dcs.read(cluster), node):
+        confirmed()
+        with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as tell:
+            _read_source(cluster, tell)
+        _source(cluster, node)  # that may have taken hours, and this node been promoted
+        with steps.step(f"{node} arrêté, ses données effacées"):
+            _wipe(cluster, node)
+    with steps.step(f"{node} se recopie") as tell:
+
+        def missing() -> str | None:
+            patroni = Patroni(cluster)
+            leader, own = patroni.require_leader(), patroni.state(node)
+            if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
+                return None if own.get("replication_state") == "streaming" else "démarre"
+            state = words.state(own.get("state", "starting"))
+            tell(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
+            return state
+
+        advice = f"Voir « invoke logs --node {node} »."
+        copying.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
+    pgbackrest.rebuilt(cluster.topology, node)
+    bootstrap.resume_strict(cluster)
+
+
+def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
+    """Run a base backup that is discarded; CitadelleError with the file that ends it."""
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    argv = [*TRIAL, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
+    argv.append(f"--username={cluster.settings.replicator_user}")
+    pool = ThreadPoolExecutor(1)
+    work = pool.submit(
+        engine.execute, topology.container(leader), *argv, seconds=copying.COPY_SECONDS
+    )
+    pool.shutdown(wait=False)
+    while not wait([work], LOOK_SECONDS).done:
+        tell(postgres.run_sql(topology, leader, SENT).strip())
+    try:
+        work.result()
+    except CitadelleError as error:
+        if WAL_GONE.match(str(error)):
+            return
+        said = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
+        raise CitadelleError(
+            f"{leader} ne se laisse pas copier ({said or error}). Sortez un fichier étranger de "
+            "ses données ; pour des pages abîmées, voir docs/reparation.md. Rien n'a été effacé."
+        ) from None
+
+
+def _copied(keys: dcs.Keys, node: str) -> bool:
+    """Tell whether its copy is under way, and not waiting between two failures."""
+    blocked = keys.json(f"health/{node}").get("repair_blocked")
+    return keys.json(f"members/{node}").get("state") == "creating replica" and not blocked
+
+
+def _wipe(cluster: Cluster, node: str) -> None:
+    def listed() -> str | None:
+        return "encore synchrone" if node in dcs.read(cluster).complete else None
+
+    topology = cluster.topology
+    try:
+        engine.containers.stop(topology.container(node), grace=STOP_SECONDS)
+        # Until the primary has gone on without it, its data may be needed for a failover.
+        wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
+        _source(cluster, node)
+        data_volumes.within(cluster, node, WIPE)
+        dcs.delete(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
+    finally:
+        for name in topology.services(node):
+            engine.containers.start(topology.container(name))
+
+
+def _source(cluster: Cluster, node: str) -> None:
+    """Raise CitadelleError unless another node is a primary that can be copied now."""
+    patroni = Patroni(cluster)
+    leader, (_, paused) = patroni.require_leader(), patroni.view()
+    keys = dcs.read(cluster)
+    busy = ", ".join(other for other in cluster.pg if other != node and _copied(keys, other))
+    reasons = {
+        f"{node} est le primaire : « invoke switchover » d'abord": node == leader,
+        f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md": (
+            keys.damaged(leader)
+        ),
+        f"{leader} est bloqué : « invoke status »": keys.json(f"health/{leader}").get("stalled"),
+        "Patroni est en pause : « invoke patronictl --arguments resume »": paused,
+        f"{busy} se recopie déjà : attendez qu'il réplique (« invoke status »)": busy,
+    }
+    if reason := next((text for text, present in reasons.items() if present), ""):
+        raise CitadelleError(f"{reason}. Rien n'a été effacé.")

@@ -1,0 +1,270 @@
+"""The cluster's data replaced by those of a past moment; what was there is kept.
+
+Also « everything burnt »: from the repository, ``.env`` and the certificates alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+
+from citadelle.apply import bootstrap
+from citadelle.backup import backups, export, repository
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console
+from citadelle.clients import engine, etcd
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts, collations
+from citadelle.deploy import containers, delivery, images
+from citadelle.machines import preflight
+from citadelle.machines.data_volumes import DATA, OWN, PGDATA, refuse_full, within
+from citadelle.model.cluster import Cluster
+from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.observe.operations.restore_state import CANCELLING, RESTORING, SETTLED
+from citadelle.recovery.restore import dropped, target
+from citadelle.recovery.restore.copies import Copy, FailedError, Request
+from citadelle.recovery.restore.target import Plan
+
+# The name says how far it is: data put aside by a restoration under way are never overwritten when
+# it is taken up again, and never taken for those of one that has ended.
+PENDING, FORMER = f"{DATA}/restauration-en-cours", f"{DATA}/avant-restauration"
+PUT_ASIDE = f"""
+if [ ! -e {PENDING} ]; then
+  if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
+fi
+"""
+# Bytes that an interrupted restore has already taken.
+TAKEN = f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
+PUT_BACK = f"""
+if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {OWN}; fi
+if [ -e {PGDATA}/standby.signal ]; then echo replica
+elif [ -e {PGDATA}/PG_VERSION ]; then echo primary; fi
+"""
+# A replica starts from nothing: its copy comes from the primary.
+EMPTY = f"rm -rf {PGDATA}"
+ENDED = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
+# The new timeline must be in the repository before anybody chooses another one of the same number;
+# and nothing of the restoration may wait for a replica that copies these data.
+SETTLE = f"""
+cd {PGDATA}
+newest=$(ls pg_wal/*.history | tail -n 1)
+touch "pg_wal/archive_status/$(basename "$newest").ready"
+: > postgresql.auto.conf
+"""
+
+
+def copy_of(cluster: Cluster) -> Copy:
+    """Return what restores the data of the next primary, in its pod."""
+    topology = cluster.topology
+    node = restore_state.node(cluster)
+    name, own = topology.container(f"{node}-restore"), f"{cluster.name}_data-{node}"
+    return Copy(cluster, name, own, f"container:{topology.container(f'{node}-net')}", node)
+
+
+def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
+    """Go back to a moment, or attach to that restore; replicas follow.
+
+    Raises:
+        CitadelleError: before anything is touched when the moment is known to be out of reach, the
+            disk is too small for both, or data put aside by another restoration are still there;
+            with today's data serving again when the replay does not reach it.
+    """
+    backups.require(cluster.topology)
+    dr_state.refuse(cluster.home, "Restaurer")
+    maintenance_state.refuse(cluster)
+    copy = copy_of(cluster)
+    preflight.check(cluster)
+    if request.export:
+        export.load_images(cluster, request.export, steps)
+    copy.source.prepare(steps)
+    record = restore_state.read(cluster)
+    if record == (SETTLED, request.identity):
+        bootstrap.prepare(cluster, steps)
+        _serve(copy, steps, resumed=True)
+        return
+    if record.stage in (SETTLED, CANCELLING):
+        restore_state.refuse(cluster)
+    _restore(copy, request, confirm, steps)
+    _settle(copy, request, steps)
+    _serve(copy, steps)
+
+
+def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
+    cluster = copy.cluster
+    if copy.request() == request.identity == restore_state.read(cluster).request:
+        if not _connected(copy):
+            copy.stop()
+            bootstrap.prepare(cluster, steps)
+        copy.resume()
+    else:
+        plan = _plan(copy, request, steps)
+        confirm(repository.shown(datetime.fromtimestamp(plan["moment"], UTC), cluster.settings))
+        _start(copy, request, plan, steps)
+    try:
+        copy.wait(steps)
+        dropped.bring_back(copy, steps)
+    except FailedError as error:
+        try:
+            after = cancel(cluster, steps)
+        except CitadelleError as other:
+            after = f"Les données d'avant ne sont pas revenues en service : {other}"
+        raise CitadelleError(f"{error}\n{after}") from None
+
+
+def _connected(copy: Copy) -> bool:
+    """Tell whether it runs in its pod's network, and not in one that was replaced since."""
+    holder = containers.inspected(copy.cluster).get(f"{copy.pod}-net")
+    own = engine.containers.get(copy.name)
+    return bool(holder and holder.running and own.running and holder.started < own.started)
+
+
+def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
+    """Return what will be done; no container of the cluster is touched."""
+    cluster = copy.cluster
+    if request.export:
+        export.load(copy.source, request.export, steps)
+    delivery.create_volumes(cluster)
+    if Patroni(cluster).leader():
+        # Of one that was cut short once its primary served: never taken for those of this one.
+        _end(cluster)
+    if former(cluster):
+        raise CitadelleError(
+            "Une restauration a déjà eu lieu, et les données d'avant sont encore là : « invoke "
+            "restore.forget » les supprime d'abord. Interrompue, elle se termine par « invoke up »."
+        )
+    with steps.step("Ce moment est-il au dépôt ?"):
+        target.archive_all(cluster, request.to)
+        plan = target.plan(copy.source, request.to, timeline=request.timeline)
+        advice = "retrouvez-les à côté du cluster (--aside)"
+        target.refuse_version(plan, [cluster.settings.pg_major], advice)
+        _refuse_full(cluster, plan["size"])
+    return plan
+
+
+def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
+    cluster = copy.cluster
+    archiving = target.archive_all(cluster, None)
+    bootstrap.prepare(cluster, steps)
+    with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
+        if archiving and not target.archive_all(cluster, None):
+            raise CitadelleError(
+                "Le WAL n'arrive plus au dépôt ; aucune donnée n'a été remplacée. « invoke up », "
+                "puis la même commande."
+            )
+        branch = request.timeline or (copy.source.leader() if archiving else 0)
+        bootstrap.stop_postgres(cluster)
+        if request.to is None:  # with what was written since the question
+            try:
+                plan = target.plan(copy.source, timeline=branch)
+            except CitadelleError as error:
+                raise CitadelleError(f"{error}\n« invoke up » relance le cluster.") from None
+        copy.remove()
+        restore_state.write(cluster, RESTORING, request.identity)
+        for each in cluster.pg:
+            within(cluster, each, "\n".join([PUT_ASIDE, EMPTY if each != copy.pod else "", OWN]))
+        copy.start(plan, request.identity)
+
+
+def _settle(copy: Copy, request: Request, steps: Steps) -> None:
+    cluster = copy.cluster
+    copy.tell_last_write()
+    with steps.step("Comptes du cluster, arrêt propre"):
+        # The passwords were those of then: Patroni would not get in.
+        accounts.ensure_roles(cluster.topology, copy.sql)
+        copy.stop()
+        copy.run("sh", "-euc", SETTLE)
+        etcd.forget_primary(cluster)
+        restore_state.write(cluster, SETTLED, request.identity)
+
+
+def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
+    cluster = copy.cluster
+    with steps.step(f"{copy.pod} : primaire"):
+        copy.remove()
+        try:
+            bootstrap.start_primary(cluster, copy.pod)
+        except CitadelleError as error:
+            bootstrap.stop_postgres(cluster)
+            if resumed:  # it may have served meanwhile: both data are kept
+                _end(cluster)
+                restore_state.write(cluster, "")
+                raise
+            restore_state.write(cluster, RESTORING, restore_state.read(cluster).request)
+            advice = "Demandez un autre moment, ou « invoke restore.cancel »."
+            raise CitadelleError(f"{error}\n{advice}") from None
+        # From now on it may be written to: another restoration would have to keep that too.
+        _end(cluster)
+        restore_state.write(cluster, "")
+    console.print(
+        "Le primaire sert. Interrompue désormais, elle se termine par « invoke up backup »."
+    )
+    try:
+        collations.ensure(collations.on_primary(cluster), steps)
+    except CitadelleError:
+        _complete(cluster, steps)
+        raise
+    _complete(cluster, steps)
+
+
+def _complete(cluster: Cluster, steps: Steps) -> None:
+    steps.durations += bootstrap.up(cluster).durations
+    with steps.step("Sauvegarde de ce nouveau départ") as tell:
+        backups.take(cluster, "diff", tell)
+
+
+def cancel(cluster: Cluster, steps: Steps) -> str:
+    """Give up an unfinished restore, and serve the data of before; return what happened, in French.
+
+    Raises:
+        CitadelleError: when there is none, or a primary serves: it may have been written to.
+    """
+    copy = copy_of(cluster)
+    if (
+        restore_state.read(cluster).stage not in (RESTORING, CANCELLING)
+        or Patroni(cluster).leader()
+    ):
+        raise CitadelleError("Aucune restauration à annuler ; « invoke up » démarre le cluster.")
+    with steps.step("Données d'avant la restauration remises en place"):
+        restore_state.write(cluster, CANCELLING)
+        copy.remove()
+        roles = {node: within(cluster, node, PUT_BACK).strip() for node in cluster.pg}
+        restore_state.write(cluster, "")
+    if not any(roles.values()):
+        return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
+    if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:
+        # It stopped last: a replica that came first could lack its last commits.
+        bootstrap.prepare(cluster, steps)
+        bootstrap.start_primary(cluster, primaries[0])
+    steps.durations += bootstrap.up(cluster).durations
+    return "Le cluster sert de nouveau ses données d'avant la restauration."
+
+
+def _end(cluster: Cluster) -> None:
+    """Keep what was put aside until it is forgotten."""
+    for node in cluster.pg:
+        within(cluster, node, ENDED)
+
+
+def _refuse_full(cluster: Cluster, size: int) -> None:
+    """Raise CitadelleError when today's data and those of then do not fit beside each other."""
+    advice = (
+        "Les données d'aujourd'hui y restent : faites de la place, ou retrouvez celles d'alors à "
+        "côté (--aside)."
+    )
+    for node in cluster.pg:
+        image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
+        needed = size - int(within(cluster, node, TAKEN))
+        refuse_full(image, f"{cluster.name}_data-{node}", needed, advice)
+
+
+def former(cluster: Cluster) -> list[str]:
+    """Return the nodes that still have the data of before a restoration."""
+    script = f"if [ -e {FORMER} ]; then echo yes; fi"
+    return [node for node in cluster.pg if within(cluster, node, script).strip()]
+
+
+def forget_former(cluster: Cluster) -> None:
+    """Delete the data of before the last restoration."""
+    for node in former(cluster):
+        within(cluster, node, f"rm -rf {FORMER}")
+        console.print(f"{node} : données d'avant la restauration supprimées.")

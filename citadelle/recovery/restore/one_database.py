@@ -1,0 +1,171 @@
+"""One database goes back to a past moment while the others serve; its former state is kept.
+
+A copy is restored aside, the database is carried from it to the primary under another name, then
+the names are swapped. The copy goes last: its volume records how far this is.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from citadelle.backup import repository
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import engine
+from citadelle.clients.patroni import Patroni
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import comparison, declared, extensions
+from citadelle.databases.dump import transfer
+from citadelle.databases.source import Source
+from citadelle.databases.state import DATABASE
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import literal
+from citadelle.recovery.restore import side_copy
+from citadelle.recovery.restore import swap as swap_
+from citadelle.recovery.restore.copies import FOLDER, Copy, Request
+from citadelle.recovery.restore.swap import Swap
+from citadelle.recovery.restore.target import Plan
+
+# No pg_hba.conf line names it; it only ever has what the repository has.
+STAGING = "citadelle_restore"
+# The oid of the database that was carried whole; the jobs of its pg_cron.
+CARRIED, JOBS = f"{FOLDER}/carried", f"{FOLDER}/cron"
+WRITE = 'cat > "$1.new"; sync "$1.new"; mv "$1.new" "$1"'
+HAS_CRON = "SELECT true FROM pg_extension WHERE extname = 'pg_cron';"
+READ_JOBS = "SELECT coalesce(jsonb_agg(j), '[]') FROM cron.job j;"
+WRITE_JOBS = """
+INSERT INTO cron.job SELECT * FROM jsonb_populate_recordset(NULL::cron.job, {})
+ON CONFLICT DO NOTHING;
+SELECT setval('cron.jobid_seq', max(jobid)) FROM cron.job;
+"""
+# The moment, as it is shown, and the logical slots that stay behind; it may raise.
+Confirm = Callable[[str, list[str]], None]
+
+
+def of(cluster: Cluster, name: str) -> Swap:
+    """Return the swap of a declared database, on the primary."""
+    leader = Patroni(cluster).require_leader()
+    return Swap(cluster.topology, leader, cluster.settings.catalog.database(name))
+
+
+def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> None:
+    """Bring ``request.base`` back, or finish doing so; the caller then drops the copy.
+
+    Raises:
+        CitadelleError: with the cause; until the swap, the database serves as it did.
+    """
+    copy = replace(side_copy.copy_of(cluster), exported=bool(request.export))
+    swap = of(cluster, request.base)
+    oid = int(_read(copy, CARRIED) or 0) if copy.request() == request.identity else 0
+    if oid != swap_.outside(swap.ask, request.base).get("oid"):
+        _refuse(swap)
+        slots = swap.today().get("slots", [])
+
+        def agreed(plan: Plan) -> None:
+            moment = datetime.fromtimestamp(plan["moment"], UTC)
+            confirm(repository.shown(moment, cluster.settings), slots)
+
+        side_copy.bring(cluster, request, steps, agreed)
+        side_copy.require(cluster, request, request.base)
+        # Hours may have passed, and the primary changed.
+        if oid != swap_.outside(of(cluster, request.base).ask, STAGING).get("oid"):
+            oid = _carry(copy, request.base, steps)
+        with steps.step("Sessions coupées, noms échangés"):
+            of(cluster, request.base).run(STAGING, swap_.outside(copy.sql, request.base))
+    else:
+        then = repository.shown(
+            datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
+        )
+        said = (
+            f"« {request.base} » est déjà revenue au {then}, par une commande interrompue. "
+            "Celle-ci ne fait que la finir : relancez-la ensuite pour une nouvelle restauration."
+        )
+        console.print(f"[yellow]⚠[/] {plain(said)}", soft_wrap=True)
+    with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
+        swap = of(cluster, request.base)
+        swap.settle(oid)
+        _schedule(swap, _read(copy, JOBS))
+
+
+def _refuse(swap: Swap) -> None:
+    name, found = swap.database.name, declared.look(swap.topology, swap.leader)
+    if (DATABASE, name) not in found.applied:
+        raise CitadelleError(f"« {name} » n'est pas encore en service : d'abord « invoke up ».")
+    if "timescaledb" in (one.name for one in swap.database.extensions):
+        raise CitadelleError(
+            f"« {name} » a TimescaleDB, dont les tables ne se rechargent que sous un "
+            "superutilisateur : lisez-la par --aside, ou restaurez tout le cluster."
+        )
+
+
+def _carry(copy: Copy, name: str, steps: Steps) -> int:
+    """Make the database `STAGING` as the copy has this one; return its oid."""
+    cluster, s = copy.cluster, copy.cluster.settings
+    drop_staging(cluster)
+    # pg_cron can only be created in the database that bears the name: it comes after the swap.
+    if copy.sql(HAS_CRON, name).strip():
+        _write(copy, JOBS, copy.sql(READ_JOBS, name))
+        copy.sql("DROP EXTENSION pg_cron;", name)
+    source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
+    with steps.step("Base recopiée dans le cluster, et vérifiée") as tell:
+        done = transfer.copy(cluster, source, replace(s.catalog.database(name), name=STAGING), tell)
+    counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
+    console.print(plain(" ".join((counts, *done.notes))))
+    console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
+    oid = int(swap_.outside(of(cluster, name).ask, STAGING)["oid"])
+    _write(copy, CARRIED, str(oid))
+    return oid
+
+
+def _schedule(swap: Swap, jobs: str) -> None:
+    """Give pg_cron the jobs that it had."""
+    if not json.loads(jobs or "[]"):
+        return
+    name = swap.database.name
+    if "pg_cron" in extensions.installed(swap.topology, swap.leader, name):
+        swap.ask(WRITE_JOBS.format(literal(jobs)), name)
+    else:
+        console.print("[yellow]⚠[/] pg_cron n'y est plus déclarée : ses tâches ne reviennent pas.")
+
+
+def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None]) -> Swap:
+    """Give a former state its name again, keeping today's in turn; ``confirm`` gets that name.
+
+    Raises:
+        CitadelleError: when it is no former state of a declared database.
+    """
+    name = next((name for name in cluster.settings.databases if swap_.is_kept(kept, name)), "")
+    if not name:
+        raise CitadelleError(
+            f"« {kept} » n'est pas l'état gardé d'une base : voir « invoke doctor »."
+        )
+    swap = of(cluster, name)
+    if not (then := swap_.outside(swap.ask, kept)):
+        # It may be this very command, cut short after its swap.
+        if today := swap_.outside(swap.ask, name):
+            swap.settle(today["oid"])
+        left = ", ".join(swap.kept()) or "aucun"
+        raise CitadelleError(f"« {kept} » n'existe pas, ou sert déjà. États gardés : {left}.")
+    confirm(name, swap.today().get("slots", []))
+    swap.run(kept, then | {"limit": -1})
+    swap.settle(then["oid"])
+    return swap
+
+
+def drop_staging(cluster: Cluster) -> None:
+    """Remove the database that an unfinished restore has carried, if there is a primary."""
+    if leader := Patroni(cluster).leader():
+        sql = f"DROP DATABASE IF EXISTS {STAGING} WITH (FORCE);"
+        run_sql(cluster.topology, leader, sql, seconds=CHECKPOINT_SECONDS)
+
+
+def _read(copy: Copy, file: str) -> str:
+    return copy.run("sh", "-c", f"[ ! -e {file} ] || cat {file}").strip()
+
+
+def _write(copy: Copy, file: str, text: str) -> None:
+    engine.execute(copy.name, "sh", "-euc", WRITE, "sh", file, stdin=text.encode())

@@ -1,0 +1,186 @@
+"""A copy of the data as they were, beside a cluster that goes on: « someone deleted a table »."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from citadelle.backup import backups, export
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import engine
+from citadelle.clients.confined import labels, owned
+from citadelle.databases import collations
+from citadelle.deploy import images, toolbox
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import conninfo, identifier, literal
+from citadelle.model.topology.roles import COPY
+from citadelle.observe import show
+from citadelle.recovery.restore import dropped, target
+from citadelle.recovery.restore.copies import FOLDER, Copy, FailedError, Request
+from citadelle.recovery.restore.target import Plan
+
+DELIVERED = f"{FOLDER}/delivered"
+# After a refused table: days later, « hier 18 h » means another moment.
+SEEN = f"{FOLDER}/seen"
+# The password's line first. A dump that is cut short has no COMMIT.
+WHOLE = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
+# Without one, psql looks in the tools' pgpass.
+WITH_PASSWORD = 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"'  # noqa: S105  # a script
+
+
+def copy_of(cluster: Cluster) -> Copy:
+    """Return the copy beside a cluster, whether there is one or not."""
+    topology = cluster.topology
+    name = f"{topology.backup[0]}-{COPY}"
+    there = topology.there(f"{cluster.name}_{name}", name)
+    return Copy(cluster, topology.container(name), volume=there, network=there)
+
+
+def exists(cluster: Cluster) -> bool:
+    """Tell whether there is a copy already, or what an interrupted command left of one."""
+    volume = copy_of(cluster).volume
+    return volume in owned(cluster, "volume", [engine.where(volume)])
+
+
+def bring(
+    cluster: Cluster,
+    request: Request,
+    steps: Steps,
+    agreed: Callable[[Plan], None] = lambda _: None,
+) -> int:
+    """Restore a moment beside the cluster, or attach to that restore; return its port there.
+
+    ``agreed`` sees the plan first, and may raise.
+
+    Raises:
+        CitadelleError: when the moment cannot be reached; no copy is left then.
+    """
+    backups.require(cluster.topology)
+    copy = replace(copy_of(cluster), exported=bool(request.export))
+    if copy.request() == request.identity and not _delivered(copy):
+        agreed(copy.plan())
+        copy.resume()
+    elif exists(cluster):
+        raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
+    else:
+        if request.export:
+            console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
+            export.load(copy.source, request.export, steps)
+        try:
+            _start(copy, request, steps, agreed)
+        except BaseException:  # without its container, nothing could attach to it
+            drop(cluster)
+            raise
+    try:
+        copy.wait(steps)
+        dropped.bring_back(copy, steps)
+    except FailedError as error:
+        drop(cluster)
+        raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
+    copy.tell_last_write()
+    return port(cluster)
+
+
+def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], None]) -> None:
+    cluster = copy.cluster
+    if not request.export:
+        copy.source.prepare(steps)
+    with steps.step("Ce moment est-il au dépôt ?"):
+        if not request.export:
+            target.archive_all(cluster, request.to)
+        plan = target.plan(copy.source, request.to, timeline=request.timeline)
+        # The images of a version have Debian's too.
+        known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
+        target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
+    agreed(plan)
+    engine.volumes.create(copy.volume, labels(cluster))
+    engine.networks.create_closed(copy.network, labels(cluster))
+    copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
+    copy.start(plan, request.identity)
+
+
+def require(cluster: Cluster, request: Request, database: str) -> None:
+    """Raise CitadelleError, and drop the copy, unless it has this database."""
+    copy = replace(copy_of(cluster), exported=bool(request.export))
+    whole = f"datname = {literal(database)} AND datconnlimit <> {dropped.INVALID}"
+    if not copy.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
+        drop(cluster)
+        raise CitadelleError(
+            f"La base « {database} » n'existait pas à ce moment : choisissez-en un entre sa "
+            "création et sa suppression (« invoke trace --about 'DROP DATABASE' »). Rien n'a été "
+            "touché."
+        )
+
+
+def deliver(cluster: Cluster, steps: Steps) -> None:
+    """Hand the copy over to people: from now on, it is no restore to attach to."""
+    copy = copy_of(cluster)
+    try:
+        collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
+    except CitadelleError as error:  # its tables can still be read
+        console.print(f"[yellow]⚠[/] Dans la copie : {plain(str(error))}")
+    engine.execute(copy.name, "touch", DELIVERED)
+
+
+def _delivered(copy: Copy) -> bool:
+    # Neither file exists while it is being restored.
+    return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {SEEN} -mmin +60 || true"))
+
+
+def port(cluster: Cluster) -> int:
+    """Return the port of this machine on which the copy is found."""
+    for published in engine.containers.get(copy_of(cluster).name).ports:
+        return int(published.number)
+    raise CitadelleError("La copie restaurée est arrêtée : relancez la même commande.")
+
+
+def drop(cluster: Cluster) -> None:
+    """Remove the copy and its data; what an interrupted command left of it too."""
+    replace(copy_of(cluster), exported=True).remove()
+
+
+def take_back(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
+    """Put a table of the copy into the cluster, as its application, in one transaction.
+
+    ``password`` is that of the database's owner; APP_USER needs none.
+
+    Raises:
+        CitadelleError: with PostgreSQL's reason, when it is there already among others; nothing
+            was changed then.
+    """
+    s = cluster.settings
+    owner = s.databases[database := show.declared(s, database)]
+    # It may have had no password yet.
+    copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
+    dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={owner}"]
+    dump += [f"--table={table}", f"--dbname=dbname={conninfo(database)}"]
+    # The table's name is in UTF-8; the bytes of SQL_ASCII stay what they are.
+    raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
+    dump += [] if raw else ["--encoding=UTF8"]
+    psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
+    path = "pooled" if s.pooling == "strict" else "rw"
+    psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
+    into = toolbox.command(cluster, *psql, terminal=False)
+    out = engine.exec_command(copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump, stdin=True)
+    pipe = subprocess.PIPE
+    with subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source:
+        if source.stdin:
+            source.stdin.write(f"{password}\n".encode())
+            source.stdin.close()
+        taken = subprocess.run(into, stdin=source.stdout, capture_output=True, check=False)
+        if source.stdout:
+            # What psql has not read, nobody will: the dump must not wait for it.
+            source.stdout.close()
+        missing = source.stderr.read().decode(errors="replace") if source.stderr else ""
+    if source.returncode or taken.returncode:
+        engine.execute(copy_of(cluster).name, "touch", SEEN)
+        refused = taken.stderr.decode(errors="replace")
+        said = (refused if taken.returncode else missing).strip().splitlines()
+        raise CitadelleError(
+            f"{table} n'est pas revenue : {said[-1] if said else 'sans raison'}\nLa copie "
+            f"restaurée reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande la "
+            "réutilise pendant une heure ; « invoke restore.drop » la supprime."
+        )

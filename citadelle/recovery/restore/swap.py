@@ -1,0 +1,202 @@
+"""One database takes the name of another, in one transaction; the other is kept, closed."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console, plain, wait_advancing
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import declared, state
+from citadelle.deploy import render
+from citadelle.model.catalog import Database, Profile
+from citadelle.model.parsing.quoting import LISTS, identifier, literal, suffixed, unlisted
+from citadelle.model.parsing.variables import READER
+from citadelle.model.topology import Topology
+
+KEPT = re.compile(r"_avant_\d{8}_\d{6}$")
+# What pg_dump leaves out, because the cluster has it and not the database: who enters, and with
+# which settings. A null role is everybody.
+OUTSIDE = """
+SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
+  'comment', shobj_description(d.oid, 'pg_database'),
+  'grants', ARRAY(SELECT jsonb_build_array(rolname, privilege_type, is_grantable)
+    FROM aclexplode(datacl) LEFT JOIN pg_roles r ON r.oid = grantee),
+  'settings', ARRAY(SELECT jsonb_build_array(rolname, unnest(setconfig)) FROM pg_db_role_setting
+    LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid),
+  'slots', ARRAY(SELECT slot_name FROM pg_replication_slots WHERE datoid = d.oid AND NOT temporary),
+  'prepared', (SELECT count(*) FROM pg_prepared_xacts WHERE database = datname),
+  'follows', EXISTS (SELECT FROM pg_subscription WHERE subdbid = d.oid AND subenabled))
+FROM pg_database d WHERE datname = {};
+"""
+Outside = dict[str, Any]
+NAME = "citadelle swap"
+# RENAME locks new sessions out, then gives the others five seconds to leave. So no state exists in
+# which the database is closed and an interrupted command would have to open it again.
+LOCKED_OUT = f"""
+SELECT count(pg_terminate_backend(a.pid)) FROM pg_stat_activity a
+JOIN pg_locks l ON (l.classid, l.objid) = ('pg_database'::regclass, a.datid)
+JOIN pg_stat_activity renamer ON renamer.pid = l.pid AND renamer.application_name = '{NAME}'
+WHERE l.mode = 'AccessExclusiveLock' AND l.granted AND renamer.usename = current_user;
+"""  # noqa: S608  # ours
+TRIES, LOOK_SECONDS = 3, 0.2
+# A standby whose replay does not move for so long is stuck.
+STALLED_SECONDS = 60
+NAMES = "SELECT jsonb_object_agg(datname, oid::int8) FROM pg_database;"
+STAYED = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
+
+
+def outside(ask: Callable[[str], str], name: str) -> Outside:
+    """Return what a server has about a database; nothing when it has none of this name."""
+    return dict(json.loads(ask(OUTSIDE.format(literal(name))).strip() or "{}"))
+
+
+def is_kept(name: str, of: str) -> bool:
+    """Tell whether a name is that of a former state of a database."""
+    return bool((end := KEPT.search(name)) and name == suffixed(of, end[0]))
+
+
+@dataclass(frozen=True)
+class Swap:
+    """The declared database whose name is taken; ``leader`` is the primary."""
+
+    topology: Topology
+    leader: str
+    database: Database
+
+    def ask(self, sql: str, database: str = "postgres") -> str:
+        """Run SQL on the primary, as the superuser."""
+        seconds = CHECKPOINT_SECONDS
+        return run_sql(self.topology, self.leader, sql, database=database, seconds=seconds)
+
+    def today(self) -> Outside:
+        """Return what the cluster has about it; CitadelleError when it cannot change its name."""
+        found, name = outside(self.ask, self.database.name), self.database.name
+        if found.get("prepared"):
+            raise CitadelleError(
+                f"« {name} » a des transactions préparées (pg_prepared_xacts) : terminez-les, par "
+                "COMMIT PREPARED ou ROLLBACK PREPARED, puis relancez."
+            )
+        if found.get("follows"):
+            raise CitadelleError(
+                f"« {name} » suit un autre serveur : terminez d'abord « invoke db.import »."
+            )
+        return found
+
+    def kept(self) -> dict[str, int]:
+        """Return the oid of each of its former states, the oldest first."""
+        found = json.loads(self.ask(NAMES))
+        return {name: found[name] for name in sorted(found) if is_kept(name, self.database.name)}
+
+    def run(self, other: str, then: Outside) -> None:
+        """Give its name to ``other``, with today's accesses; with those of ``then`` if it vanished.
+
+        Raises:
+            CitadelleError: with PostgreSQL's reason; the database serves as before.
+        """
+        today, name = self.today(), self.database.name
+        # Half dropped, it may have lost them already.
+        accesses = today if today and today["limit"] >= -1 else then
+        found = declared.look(self.topology, self.leader)
+        self._prepare(other, accesses, found)
+        sql = f"SET application_name = '{NAME}'; BEGIN;\n"
+        if today:
+            now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
+            kept = identifier(suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
+            sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
+            # Not ALLOW_CONNECTIONS: pg_upgrade refuses a database that it cannot enter.
+            sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is today else ""
+        sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
+        self._renamed(sql + "".join(self._accesses(accesses, found)) + "COMMIT;")
+
+    def _prepare(self, other: str, accesses: Outside, found: state.State) -> None:
+        """Before anybody enters: today's traced tables, and the profiles given since."""
+        s, one = self.topology.settings, self.database
+        there = Database(other, one.owner, audited=one.audited)
+        sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
+        roles = {one.holder(profile): profile for profile in state.profiles(s, one)}
+        if any(grant[0] == suffixed(one.owner, READER) for grant in accesses["grants"]):
+            roles[suffixed(one.owner, READER)] = Profile.READ
+        for role in roles.keys() & found.roles.keys():
+            sql += declared.granted(one.owner, role, roles[role])
+        self.ask(sql, other)
+
+    def _accesses(self, wanted: Outside, found: state.State) -> Iterator[str]:
+        """Yield SQL after which the database of this name has these, for the roles that exist."""
+        name = identifier(self.database.name)
+        yield (
+            "SELECT format('REVOKE ALL ON DATABASE %I FROM %s CASCADE', datname, grantee::regrole) "  # noqa: S608  # literals
+            f"FROM pg_database, aclexplode(datacl) WHERE datname = {literal(self.database.name)} "
+            "AND grantee NOT IN (0, datdba) GROUP BY 1 \\gexec\n"
+            "SELECT format('ALTER ROLE %s IN DATABASE %I RESET ALL', CASE setrole WHEN 0 "
+            "THEN 'ALL' ELSE setrole::regrole::text END, datname) "
+            "FROM pg_db_role_setting JOIN pg_database d "
+            f"ON d.oid = setdatabase WHERE datname = {literal(self.database.name)} \\gexec\n"
+            f"ALTER DATABASE {name} CONNECTION LIMIT {max(wanted['limit'], -1)};\n"
+            f"COMMENT ON DATABASE {name} IS {literal(wanted['comment'] or '')};\n"
+        )
+        for role, right, passes in wanted["grants"]:
+            if role in found.roles:
+                option = " WITH GRANT OPTION" if passes else ""
+                yield f"GRANT {right} ON DATABASE {name} TO {identifier(role)}{option};\n"
+        # Roles that were declared after a database vanished.
+        acting = [
+            (role, f"role={owner}")
+            for (_, role), spec in found.applied.items()
+            for base, owner in spec.get("acts_as", ())
+            if base == self.database.name
+        ]
+        for role, setting in (*wanted["settings"], *acting):
+            key, _, value = setting.partition("=")
+            if role is None or role in found.roles:
+                values = ", ".join(map(literal, unlisted(value) if key in LISTS else [value]))
+                who = identifier(role) if role else "ALL"
+                yield f"ALTER ROLE {who} IN DATABASE {name} SET {identifier(key)} = {values};\n"
+
+    def _renamed(self, sql: str) -> None:
+        """Run the transaction, and meanwhile end the sessions that it waits for."""
+        with ThreadPoolExecutor(1) as pool:
+            for left in reversed(range(TRIES)):
+                renaming = pool.submit(self.ask, sql)
+                while not renaming.done():
+                    with suppress(CitadelleError):  # the transaction's own end is what counts
+                        self.ask(LOCKED_OUT)
+                    wait([renaming], LOOK_SECONDS)
+                if not (left and "other session" in str(renaming.exception())):
+                    renaming.result()
+                    return
+
+    def settle(self, oid: int) -> None:
+        """Once database ``oid`` has the name: leave nobody in the former, apply databases.yml."""
+        if outside(self.ask, self.database.name).get("oid") != oid:
+            raise CitadelleError(f"« {self.database.name} » n'a pas été remplacée : relancez.")
+        declared.again(self.topology, self.leader, self.database)
+        kept = self.kept().values()
+        for node in (node for node in self.topology.pg if kept and node != self.leader):
+            try:
+                run_sql(self.topology, node, NAMES)
+            except CitadelleError:
+                said = f"{node} ne répond pas : une session restée là lirait l'état d'avant."
+                console.print(f"[yellow]⚠[/] {plain(said)}")
+                continue
+            self._replayed(node, oid)
+            run_sql(self.topology, node, "".join(map(STAYED.format, kept)))
+
+    def _replayed(self, node: str, oid: int) -> None:
+        """A standby replays a rename without ending anybody: its readers would stay in the past."""
+
+        def missing() -> str | None:
+            said = run_sql(self.topology, node, f"SELECT pg_last_wal_replay_lsn(); {NAMES}")
+            position, _, names = said.partition("\n")
+            return None if json.loads(names).get(self.database.name) == oid else f"à {position}"
+
+        advice = "Ses lecteurs voient encore l'état d'avant : « invoke status », puis relancez."
+        wait_advancing(missing, f"Échange rejoué par {node}", STALLED_SECONDS, advice)

@@ -1,0 +1,87 @@
+"""`invoke upgrade --rehearse`: another major version, on a copy of the last backup."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+
+from citadelle.apply.plan import planner
+from citadelle.backup import backups
+from citadelle.base.numbers import count, decimal
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import engine
+from citadelle.clients.confined import labels
+from citadelle.databases import collations
+from citadelle.deploy import images
+from citadelle.machines import data_volumes
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.restore import target
+from citadelle.recovery.restore.copies import Copy
+from citadelle.recovery.upgrade import reindex, upgrade
+from citadelle.recovery.upgrade.pg_upgrade import Files, drop_triggers
+
+UPGRADED, FRESHENED = "pg_upgrade", "Index de textes, extensions, statistiques"
+
+
+@dataclass(frozen=True)
+class Rehearsal:
+    """What it took: the data's size in bytes, durations in seconds by title."""
+
+    size: int
+    durations: dict[str, float]
+    # What was left as it was, and why, in French.
+    refused: list[str]
+
+
+def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
+    """Do on a copy what the change will do; nothing of the cluster is touched.
+
+    Raises:
+        CitadelleError: with pg_upgrade's reason; before, when there is no room for the copy.
+    """
+    backups.require(cluster.topology)
+    # The copy runs on the images of now, then on those of the new version made beside them.
+    planner.refuse_pending(cluster)
+    new = upgrade.of_version(cluster, version)
+    upgrade.ready(cluster, new, steps)
+    node = f"{cluster.topology.backup[0]}-version"
+    volume = cluster.topology.there(f"{cluster.name}_{node}", node)
+    name = cluster.topology.container(node)
+    copy, next_one = Copy(cluster, name, volume), Copy(new, name, volume)
+    image = new.topology.there(images.name(new.topology, "pg"), node)
+    backups.flush_whole(cluster)
+    plan = target.plan(copy.source)
+    size = plan["size"]
+    copy.remove()
+    engine.volumes.create(volume, labels(cluster))
+    try:
+        data_volumes.refuse_full(image, volume, size, "La copie d'essai y va : faites de la place.")
+        copy.start(plan)
+        copy.wait(steps)
+        drop_triggers(copy.sql)
+        copy.stop()
+        with steps.step(UPGRADED):
+            data = Files(new, image, volume)
+            data.upgrade(cluster.settings.pg_major, version)
+            data.take()
+        next_one.start(plan, fresh=False)
+        next_one.wait(Steps())
+        with steps.step(FRESHENED) as tell:
+            indexes, refused = reindex.run(partial(next_one.sql, seconds=collations.SECONDS), tell)
+            collations.refuse(indexes, f"invoke upgrade --to {version} --rehearse")
+    finally:
+        copy.remove()
+    return Rehearsal(size, dict(steps.durations), refused)
+
+
+def show(seen: Rehearsal) -> None:
+    """Print what to expect of the change itself."""
+    console.print(
+        f"{count(seen.size / 2**20)} Mio : pg_upgrade en {decimal(seen.durations[UPGRADED])} s. "
+        "Les clients du pooler attendront une vingtaine de secondes de plus, pour l'arrêt et le "
+        "départ. Les index de textes sont refaits ensuite, en service, en "
+        f"{decimal(seen.durations[FRESHENED])} s ici : d'ici là, une recherche sur du texte peut "
+        "manquer des lignes."
+    )
+    for reason in seen.refused:
+        console.print(f"[yellow]![/] Pas refait : {plain(reason)}")

@@ -1,0 +1,164 @@
+"""Every PostgreSQL stopped, then all of them from one node's data, while the poolers pause."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+
+from citadelle.apply import bootstrap
+from citadelle.apply.nodes import join
+from citadelle.apply.switchover import pause
+from citadelle.apply.switchover.pause import Pause
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import engine, etcd, haproxy, postgres
+from citadelle.clients.haproxy import Routing
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
+from citadelle.deploy import compose, containers
+from citadelle.machines import data_volumes
+from citadelle.machines.data_volumes import PGDATA
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import MAJOR
+from citadelle.observe.operations import upgrade_state
+from citadelle.observe.operations.upgrade_state import Change, Stage
+
+# How long pooled clients are held at most: then they go on, with errors while nobody serves them.
+HOLD_SECONDS = 180
+# What load balancers take to see a primary, and a replica to have the last writes.
+ROUTED_SECONDS, REPLAYED_SECONDS = 60, 60
+# A lease that ends on time is gone from etcd by then.
+LEASE_SECONDS = 20
+# What is of no more use, on a volume.
+LEFT = f"{data_volumes.DATA}/a-jeter"
+# $1: the version that a node must not have any more, $2: where its data go, in the place of what an
+# interrupted command may have left there.
+LEAVE = f"""
+if [ "$({data_volumes.VERSION})" = "$1" ]; then rm -rf "$2"; mv {PGDATA} "$2"; fi
+rm -rf {LEFT}
+{data_volumes.OWN}
+"""
+WRITTEN = "SELECT pg_current_wal_flush_lsn();"
+LATE = """
+SELECT string_agg(application_name, ', ') FROM pg_stat_replication
+WHERE state = 'streaming' AND replay_lsn < '{}';
+"""
+
+
+@contextmanager
+def held(cluster: Cluster, change: Change, steps: Steps, *, resumed: bool) -> Iterator[Pause]:
+    """Hold pooled clients; those of an interrupted command were let go by the timers."""
+    if resumed:
+        yield Pause({}, time.monotonic())
+        return
+    with pause.paused(cluster, steps, seconds=HOLD_SECONDS) as clients:
+        upgrade_state.save(cluster.home, change)
+        yield clients
+
+
+def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
+    """Let nobody write, then stop every PostgreSQL; ``whole``: once the replicas have it all."""
+    with steps.step("Clients directs coupés, PostgreSQL arrêtés"):
+        engine.containers.stop(*map(cluster.topology.container, cluster.haproxy))
+        if whole and (leader := Patroni(cluster).leader()):
+            ask = partial(postgres.run_sql, cluster.topology, leader)
+            late = LATE.format(ask(WRITTEN).strip())
+            wait_until(lambda: ask(late).strip() or None, "Réplicas à jour", REPLAYED_SECONDS)
+        bootstrap.stop_postgres(cluster)
+
+
+def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) -> None:
+    """Have a node lead with the data that it has now, and whoever writes go on."""
+    with steps.step(f"{node} : primaire, PostgreSQL {new.settings.pg_major}"):
+        env.change(new.home, {MAJOR: new.settings.pg_major})
+        compose.write(new)
+        said = data_volumes.within(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
+        etcd.forget_primary(new, said.partition("system identifier:")[2].split()[0])
+    bootstrap.install_postgres(new, steps)
+    with steps.step(f"{node} : démarrage"):
+        bootstrap.start_primary(new, node)
+        # The passwords may be those of then.
+        accounts.ensure_roles(new.topology, partial(postgres.run_sql, new.topology, node))
+        upgrade_state.save(new.home, change)
+    admit(new, node, steps)
+    # Readers wait for a replica, unless the primary may serve them meanwhile.
+    everybody = new.settings.haproxy_ro_primary == "secours"
+    held.resume(lambda database: everybody or not database.read_only)
+
+
+def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
+    """Let direct clients in again, and wait until writes find their way."""
+    with steps.step("HAProxy : écritures vers ce primaire"):
+        engine.containers.start(*map(cluster.topology.container, cluster.haproxy))
+        routing = Routing(cluster)
+        wait_until(
+            lambda: haproxy.writes_elsewhere(routing.routes(), leader),
+            "HAProxy",
+            ROUTED_SECONDS,
+            "Voir « invoke status ».",
+            poll=haproxy.POLL_SECONDS,
+        )
+
+
+def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> str:
+    """Have the former version serve without the machine that was at work; return what was done.
+
+    Its synchronous replica has everything, and leads if it has died. If only we do not reach it,
+    or another node took over, whoever leads still does.
+    """
+    left = join.without(old, containers.silent(old, old.topology.nodes))
+    stopped = containers.health(left)[change.kept] not in containers.RUNNING
+
+    def missing() -> str | None:
+        try:
+            leader = etcd.holder(left)
+        except CitadelleError as error:
+            return str(error)
+        return "tenu" if leader == change.node or not (leader or stopped) else None
+
+    lease = old.settings.patroni_ttl + LEASE_SECONDS
+    with steps.step(f"{change.node} : fin de son bail"), suppress(CitadelleError):
+        wait_until(missing, "Bail", lease)
+    if leader := etcd.holder(left):
+        upgrade_state.forget(old.home)
+        said = f"{change.node} ne répond pas d'ici ; {leader} sert toujours, rien n'a changé."
+    else:
+        leader = change.kept
+        with steps.step(f"{leader} : primaire, PostgreSQL {change.before}"):
+            etcd.forget_primary(left)
+            bootstrap.start_primary(left, leader)
+        upgrade_state.save(old.home, dataclasses.replace(change, stage=Stage.UNDONE))
+        said = (
+            f"{change.node} s'est tu : PostgreSQL {change.before} sert sur {leader}, rien n'est "
+            "perdu. À son retour, ou une fois remplacé (« invoke up ») : « invoke upgrade --back »."
+        )
+    admit(left, leader, steps)
+    with suppress(CitadelleError):  # the poolers of that machine
+        held.resume()
+    bootstrap.start(left, *left.pg)
+    return said
+
+
+def follow(cluster: Cluster, stale: str, kept: dict[str, str], steps: Steps) -> None:
+    """Have every node copy the primary that still has data of the other version.
+
+    ``kept`` says where they go, if anywhere.
+    """
+    with steps.step("Réplicas : données de l'autre version écartées"):
+        for node in cluster.pg:
+            script = f"set -- {stale} {kept.get(node, LEFT)}\n{LEAVE}"
+            data_volumes.within(cluster, node, script)
+        bootstrap.start(cluster, *cluster.pg)
+
+
+def wait_reader(cluster: Cluster, held: Pause, steps: Steps) -> None:
+    """Hold readers until there is a replica, or for as long as they may wait."""
+    if not held.held:
+        return
+    routing = Routing(cluster)
+    with suppress(CitadelleError), steps.step("Un réplica sert les lectures"):
+        wait_until(lambda: haproxy.unread(routing.routes()), "Lectures", held.left())

@@ -1,0 +1,70 @@
+"""In which order files are validated, remembered and delivered."""
+
+from __future__ import annotations
+
+import pytest
+
+from citadelle.apply import applied, bootstrap, external_state
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.clients import engine
+from citadelle.deploy import compose, delivery, image_build, images, validate
+from citadelle.machines import preflight
+from citadelle.model.cluster import Cluster
+from tests.unit import factory
+
+
+@pytest.fixture
+def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What was done, in order; nothing is, really."""
+    found: list[str] = []
+    monkeypatch.setattr(bootstrap, "_running", lambda _: set())
+    monkeypatch.setattr(preflight, "check", lambda *_: None)
+    monkeypatch.setattr(applied, "refuse_older", lambda *_: None)
+    monkeypatch.setattr(image_build, "take_running", lambda *_: None)
+    monkeypatch.setattr(image_build, "build", lambda *_: None)
+    monkeypatch.setattr(images, "name", lambda *_: "image")
+    monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
+    monkeypatch.setattr(external_state, "old_etcd", lambda *_: factory.CLUSTER)
+    monkeypatch.setattr(external_state, "move_peers", lambda *_: found.append("etcd"))
+    monkeypatch.setattr(compose, "write", lambda *_: found.append("mémoire"))
+    monkeypatch.setattr(delivery, "pending", lambda *_: ["haproxy1", "pg1"])
+    monkeypatch.setattr(validate, "proxies", lambda *_: found.append("HAProxy"))
+    monkeypatch.setattr(validate, "patroni", lambda *_: found.append("Patroni"))
+    monkeypatch.setattr(delivery, "deliver", lambda *_: found.append("livraison"))
+    return found
+
+
+def refuse(*_: object) -> None:
+    """As a component that does not want its configuration."""
+    raise CitadelleError("refusé")
+
+
+def test_validated_then_remembered_then_delivered(ready: Cluster, done: list[str]) -> None:
+    """What etcd was told is remembered at once: a power cut before the delivery loses nothing."""
+    bootstrap.install(ready, Steps())
+    bootstrap.install_postgres(ready, Steps())
+
+    assert done == ["HAProxy", "etcd", "mémoire", "livraison", "Patroni", "livraison"]
+
+
+def test_what_haproxy_refuses_is_delivered_to_nobody(
+    ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A container that restarts by itself would read it; nor is anything else touched."""
+    monkeypatch.setattr(validate, "proxies", refuse)
+    with pytest.raises(CitadelleError, match="refusé"):
+        bootstrap.install(ready, Steps())
+
+    assert done == []
+
+
+def test_what_patroni_refuses_is_not_delivered(
+    ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PostgreSQL's restart would fail with it."""
+    monkeypatch.setattr(validate, "patroni", refuse)
+    with pytest.raises(CitadelleError, match="refusé"):
+        bootstrap.install_postgres(ready, Steps())
+
+    assert done == []

@@ -1,0 +1,101 @@
+"""Networks under the audit: closed ones are silent, an opening or a stranger is reported."""
+
+from __future__ import annotations
+
+import pytest
+
+from citadelle.audit.controls import isolation
+from citadelle.audit.controls.rights import expected
+from citadelle.clients.engine.networks import Network, parse
+from citadelle.model.topology.networks import NETWORKS
+from tests.unit import factory
+
+TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")
+ROWS = {row.name: row for row in expected(TOPOLOGY)}
+
+
+def network(name: str, **changes: object) -> Network:
+    """Return what the engine says of a network that is as it must be, but for ``changes``."""
+    front, out = name == isolation.PUBLISHED, name == isolation.OUTGOING
+    row = {
+        "Id": "5f",
+        "Name": f"citadelle_{name}",
+        "Labels": None,
+        "Driver": "bridge",
+        "EnableIPv6": False,
+        "Attachable": False,
+        "Ingress": False,
+        "Internal": not (front or out),
+        "IPAM": {"Config": [{"Subnet": str(TOPOLOGY.subnets[name])}]},
+        "Options": {"com.docker.network.bridge.enable_ip_masquerade": "false"} if front else {},
+        "Containers": {"12": {"Name": "citadelle-pg1-net"}},
+    }
+    return parse(row | changes)
+
+
+@pytest.mark.parametrize("name", NETWORKS)
+def test_sound_network_is_silent(name: str) -> None:
+    """No rule cries wolf."""
+    assert list(isolation.network_faults(TOPOLOGY, name, network(name))) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "key", "value", "words"),
+    [
+        ("pg", "Internal", False, "non interne"),
+        ("front", "Options", {}, "traduction d'adresse"),
+        ("dcs", "EnableIPv6", True, "IPv6"),
+        ("pool", "Attachable", True, "ouvert à d'autres"),
+        ("pg", "Driver", "macvlan", "macvlan"),
+        ("pg", "IPAM", {"Config": [{"Subnet": "10.0.0.0/8"}]}, "10.0.0.0/8"),
+    ],
+)
+def test_open_network_is_reported(name: str, key: str, value: object, words: str) -> None:
+    """One property broken, and the rule says which."""
+    found = network(name, **{key: value})
+    assert any(words in f for f in isolation.network_faults(TOPOLOGY, name, found))
+
+
+def test_stranger_on_a_network_is_reported() -> None:
+    """It would hear and speak there."""
+    assert list(isolation.strangers("pg", network("pg"), ["citadelle-pg2-net"])) == [
+        "pg : citadelle-pg1-net y est attaché"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("words", "out"),
+    [
+        ("code 124", False),
+        ("bash: connect: Network is unreachable\ncode 1", False),
+        ("bash: connect: No route to host\ncode 1", False),
+        ("code 0", True),
+        ("bash: connect: Connection refused\ncode 1", True),
+        ("bash: exec: not found\ncode 127", True),
+    ],
+)
+def test_trial_s_words_are_understood(words: str, out: bool) -> None:
+    """Silence and no route are a closed network; an answer, or anything unknown, is not."""
+    assert isolation.got_out(words) is out
+
+
+@pytest.mark.parametrize("name", [row.name for row in ROWS.values() if row.networks])
+def test_without_a_trial_an_open_network_is_reported(name: str) -> None:
+    """On a machine with no neighbour that answers, the engine's flags decide."""
+    networks = {n: network(n, Internal=False, Options={}) for n in NETWORKS}
+    faults = list(isolation.unproven([ROWS[name]], networks))
+    assert len(faults) == len(ROWS[name].networks - {isolation.OUTGOING})
+
+
+def test_without_a_trial_a_sound_cluster_is_silent() -> None:
+    """Who sends alerts is on the network that leads out: its filter is tried, not the flags."""
+    assert list(isolation.unproven(ROWS.values(), {n: network(n) for n in NETWORKS})) == []
+
+
+def test_this_machine_is_not_outside(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A default route without a router, a resolver of its own: it would answer itself."""
+    monkeypatch.setattr(isolation, "_routers", lambda: ["0.0.0.0"])  # noqa: S104  # as in /proc
+    monkeypatch.setattr(isolation, "_resolvers", lambda: ["127.0.0.1"])
+    monkeypatch.setattr(isolation, "_answers", lambda *_: True)
+
+    assert isolation.outside() is None

@@ -1,0 +1,36 @@
+"""PG-07: a line of the directory that .env and databases.yml do not ask for is seen."""
+
+import pytest
+
+from citadelle.audit.controls import hba, people
+from citadelle.deploy import render
+from citadelle.model.network import directory
+from tests.unit import factory
+
+VARIABLES = {"LDAP_ADDRESS": "192.0.2.10", "LDAP_NAME": "dc1.test", "LDAP_CA": "a.crt"}
+VARIABLES |= {"LDAP_BASE_DN": "dc=a", "LDAP_BIND_DN": "cn=a", "LDAP_BIND_PASSWORD": "très-secret"}
+
+
+@pytest.mark.parametrize(
+    ("user", "options", "demand", "ok"),
+    [
+        ("marie", {}, "demand", True),
+        ("all", {}, "demand", False),
+        ("marie", {"ldapscheme": "ldap"}, "demand", False),
+        ("marie", {"ldapbindpasswd": "très-secret"}, "demand", False),
+        ("marie", {}, "never", False),
+    ],
+)
+def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
+    """Somebody else, no TLS, a password in the line, no verification."""
+    cluster = factory.cluster(**VARIABLES, databases="roles: {marie: {ldap: oui}}")
+    words = tuple(map("=".join, (directory.options(cluster.settings) | options).items()))
+    rule = hba.Rule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
+    settings = render.ldap_configuration(cluster.topology).replace("demand", demand)
+    monkeypatch.setattr(hba, "rules", lambda *_: (rule,))
+    monkeypatch.setattr(people, "inside", lambda *_: settings)
+
+    found = people.DIRECTORY.check(cluster)
+
+    assert found.ok is ok
+    assert "très-secret" not in found.seen

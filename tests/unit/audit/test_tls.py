@@ -1,0 +1,266 @@
+"""The audit's live probes, against doors of this machine that do what they must not."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import socket
+import ssl
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+import pytest
+
+from citadelle.audit import reads
+from citadelle.audit.controls import probes, tls
+from citadelle.audit.controls.probes import Entrance
+from citadelle.audit.reads import fresh
+from citadelle.base.workspace import Home
+from citadelle.deploy import render
+from citadelle.model.cluster import Cluster
+from citadelle.model.network import client_tls
+from citadelle.model.network.listeners import DOORS, Place
+from tests.laboratory import CONTAINERS, ETCD, HAPROXY, PG, PGBOUNCER
+from tests.probes.tls import named
+from tests.unit import factory
+from tests.unit.factory import CLUSTER
+
+Answer = Callable[[socket.socket], None]
+Places = frozenset[tuple[str, int]]
+HELLO = b"HTTP/1.0 200 OK\r\n\r\n"
+CLIENTS = named("etcd-client")
+
+
+@pytest.fixture(autouse=True)
+def _near(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These doors are in the same process: their alert does not take two seconds to come."""
+    monkeypatch.setattr(probes, "SILENCE_SECONDS", 0.2)
+
+
+def _context(home: Home, *, mutual: bool = True, name: str = "etcd1") -> ssl.SSLContext:
+    """Return what an honest member of etcd uses, but for what the caller changes."""
+    found = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    found.load_cert_chain(
+        home.pki / "dcs-client" / f"{name}.crt", home.pki / "dcs-client" / f"{name}.key"
+    )
+    found.minimum_version = ssl.TLSVersion.TLSv1_3
+    if mutual:
+        found.load_verify_locations(home.pki / "dcs-client" / "ca.crt")
+        found.verify_mode = ssl.CERT_REQUIRED
+    return found
+
+
+def _speaking(context: ssl.SSLContext) -> Answer:
+    def answer(raw: socket.socket) -> None:
+        with context.wrap_socket(raw, server_side=True) as session:
+            session.recv(1)
+
+    return answer
+
+
+def _in_clear(raw: socket.socket) -> None:
+    raw.recv(1024)
+    raw.sendall(HELLO)
+
+
+@contextlib.contextmanager
+def _listening(answer: Answer) -> Iterator[int]:
+    """Give every connection to ``answer`` until the body ends; yield the port."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+
+        def serve() -> None:
+            with contextlib.suppress(OSError):
+                while True:
+                    raw, _ = server.accept()
+                    with raw, contextlib.suppress(OSError):
+                        answer(raw)
+
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        yield server.getsockname()[1]
+        server.shutdown(socket.SHUT_RDWR)  # wakes accept(), which closing alone does not
+    thread.join(probes.ANSWER_SECONDS)
+
+
+def only(monkeypatch: pytest.MonkeyPatch, port: int) -> Entrance:
+    """Make a port of this machine the cluster's only door: that of etcd's clients."""
+    entrance = Entrance(CLIENTS, Place("etcd1", "127.0.0.1", port))
+    monkeypatch.setattr(probes, "entrances", lambda _: (entrance,))
+    return entrance
+
+
+def failing(monkeypatch: pytest.MonkeyPatch, home: Home, answer: Answer) -> set[str]:
+    """Return the live controls that fail when the cluster's only door is this one."""
+    with _listening(answer) as port:
+        only(monkeypatch, port)
+        cluster = factory.cluster(home)
+        live = [c for c in tls.CONTROLS if c.identifier not in ("TL-07", "TL-08")]
+        return {c.identifier for c in live if not c.check(cluster).ok}
+
+
+def test_honest_door_passes(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
+    """The failures below are those of one change."""
+    assert failing(monkeypatch, ready.home, _speaking(_context(ready.home))) == set()
+
+
+def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
+    """A door that also speaks TLS 1.2."""
+    context = _context(ready.home)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-02"}
+
+
+def test_missing_client_verification_is_seen(
+    monkeypatch: pytest.MonkeyPatch, ready: Cluster
+) -> None:
+    """`verify none`: anybody on the network enters, and so does any certificate."""
+    context = _context(ready.home, mutual=False)
+    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-03", "TL-04"}
+
+
+def test_another_certificate_is_seen(
+    monkeypatch: pytest.MonkeyPatch, ready: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """A door that serves what the inventory does not hold: an old delivery, or an intruder."""
+    context = _context(ready.home)
+    monkeypatch.setattr(tls, "certificates", lambda *_: iter(()))
+    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-05"}
+
+
+def test_clear_text_listener_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
+    """A metrics port, a proxy without TLS: it answers a request in clear."""
+    with _listening(_in_clear) as port:
+        entrance = only(monkeypatch, port)
+        (control,) = [c for c in tls.CONTROLS if c.identifier == "TL-06"]
+        finding = control.check(fresh(ready))
+    assert finding.seen == f"{entrance} : réponse en clair"
+
+
+def ports(
+    monkeypatch: pytest.MonkeyPatch, node: str, change: Callable[[Places], Places]
+) -> list[str]:
+    """Return what TL-07 says when one node listens on something else than it must."""
+    cluster = factory.cluster()
+    expected = tls.expected_ports(cluster)
+
+    def listeners(_cluster: Cluster, name: str) -> Places:
+        return change(expected[name]) if name == node else expected[name]
+
+    monkeypatch.setattr(probes, "listeners", listeners)
+    (control,) = [c for c in tls.CONTROLS if c.identifier == "TL-07"]
+    finding = control.check(cluster)
+    return [] if finding.ok else finding.seen.splitlines()
+
+
+def test_expected_ports_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The failures below are those of one change."""
+    assert ports(monkeypatch, ETCD[0], lambda found: found) == []
+
+
+def test_port_too_many_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A listener that no flow of the table explains."""
+    said = ports(monkeypatch, ETCD[1], lambda found: found | {("0.0.0.0", 2381)})  # noqa: S104
+
+    assert said == [f"{ETCD[1]} : écoute sur 0.0.0.0:2381"]
+
+
+@pytest.mark.parametrize("node", [*ETCD, *PG, *HAPROXY, *PGBOUNCER])
+def test_empty_table_is_no_success(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
+    """Nothing read is not nothing wrong: what must listen is missed."""
+    monkeypatch.setattr(reads, "SHOWN_FAULTS", 99)
+    said = ports(monkeypatch, node, lambda _: frozenset())
+
+    assert all(f"{node} : n'écoute pas sur " in fault for fault in said)
+    assert len(said) == len(tls.expected_ports(factory.cluster())[node])
+
+
+def test_every_published_port_and_inner_address_is_knocked_on() -> None:
+    """But for the doors that only know certain addresses: the operator's machine has none."""
+    found = {(e.place.host, e.place.port) for e in probes.entrances(CLUSTER.topology)}
+    known = {(p.host, p.port) for d in DOORS if not d.sources for p in d.places(CLUSTER.topology)}
+
+    assert {(e.host, e.port) for e in CLUSTER.topology.endpoints} < known == found
+
+
+def test_certificate_that_a_door_serves_is_shown() -> None:
+    """The operator's wherever it is one; where none is asked for, none."""
+    found = {shown for door in DOORS if (shown := probes.own(CLUSTER.topology, door))}
+    operator = {(plane, "operator") for plane in ("dcs-client", "rest")}
+    backups = {("backup", f"archive.{PG[0]}"), ("backup", "jobs.backup1")}
+
+    others = {("dcs-peer", ETCD[0]), ("tunnel", HAPROXY[0])}
+    others |= {("dcs-client", "watch"), ("admin", "watch")}
+    assert found == operator | backups | others
+
+
+# What tests/etcd, tests/haproxy and tests/pgbouncer find on the running cluster: how many.
+LISTENERS = {ETCD: 4, PG: 8, HAPROXY: 6, PGBOUNCER: 3}
+
+
+@pytest.mark.parametrize(("nodes", "count"), LISTENERS.items())
+def test_expected_ports_are_those_of_the_doors_and_the_loopback(
+    nodes: tuple[str, ...], count: int
+) -> None:
+    """None more, none of the machine's own published ports, and no node left out."""
+    found = tls.expected_ports(factory.cluster())
+
+    assert {len(found[node]) for node in nodes} == {count}
+    published = {(e.host, e.port) for e in CLUSTER.topology.endpoints}
+    assert not any(found[node] & published for node in nodes)
+
+
+@pytest.mark.parametrize(
+    ("row", "place"),
+    [
+        ("0B40D10A:094B", ("10.209.64.11", 2379)),
+        ("0" * 31 + "1:1F90", ("IPv6", 8080)),
+    ],
+)
+def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
+    """As /proc/net/tcp and tcp6 write them."""
+    assert probes.place(row) == place
+
+
+@pytest.mark.parametrize(("lost", "pods"), [("no such rule", []), ("tcp dport 8008 ", list(PG))])
+def test_door_without_a_bound_is_seen(
+    monkeypatch: pytest.MonkeyPatch, ready: Cluster, lost: str, pods: list[str]
+) -> None:
+    """A rule that the kernel has no more, whatever the delivered file says."""
+    readers = {container.name: container for container in CONTAINERS}
+
+    def rules(cluster: Cluster, name: str, *_: str) -> str:
+        text = render.files(cluster.topology, readers[name], "")["nftables.conf"]
+        return "\n".join(line for line in text.splitlines() if lost not in line)
+
+    monkeypatch.setattr(tls, "inside", rules)
+    (bounded,) = [control for control in tls.CONTROLS if control.identifier == "TL-08"]
+    said = bounded.check(ready)
+
+    assert said.ok is not bool(pods)
+    assert re.findall(r"^(\w+)-net : port 8008 ", said.seen, re.MULTILINE) == pods
+
+
+@pytest.mark.parametrize(
+    ("suites", "fault"),
+    [
+        (client_tls.CIPHERS, ""),
+        (f"{client_tls.CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
+        ("ECDHE-RSA-AES128-GCM-SHA256", "TLS 1.2 refusé"),
+    ],
+)
+def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
+    """An applications' door may speak it, with strong suites alone; TL-02 leaves it to TL-10."""
+    context = _context(ready.home, mutual=False)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers(suites)
+    cluster = factory.cluster(ready.home, CLIENT_TLS_MIN="1.2")
+    with _listening(_speaking(context)) as port:
+        entrance = Entrance(replace(CLIENTS, service="rw"), Place("etcd1", "127.0.0.1", port))
+        monkeypatch.setattr(probes, "entrances", lambda _: (entrance,))
+        found = {c.identifier: c.check for c in tls.CONTROLS}
+        older, chosen = found["TL-02"](cluster), found["TL-10"](cluster)
+
+    assert older.ok
+    assert chosen.ok == (not fault)
+    assert fault in chosen.seen

@@ -1,0 +1,241 @@
+"""When a standby takes the lock of a silent primary, and when it leaves it alone."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import time
+
+import pytest
+from failover.agent import DOUBT_SECONDS, REST_SECONDS, Succession
+from failover.others import GONE, PROBE_PASSED, WAL_RECEIVED
+
+from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
+
+MUTE, DEMOTED = "ne répond pas", "Patroni y répond 503"
+# What is left of a lease that its holder has just renewed, in whole seconds.
+FRESH = 18
+PREFERRED = {"tags": {"failover_priority": 200}}
+
+
+class Lab:
+    """A standby, pg2, whose primary serves until told otherwise."""
+
+    def __init__(self, **keys: object) -> None:
+        self.etcd = Etcd(**keys)
+        self.states = {"pg1": "", "pg2": ""}
+        self.succession = Succession("pg2", PREFIX, self.etcd.call, self.ask)
+        self.succession.turn()
+
+    def ask(self, node: str, _path: str) -> str:
+        """Answer for a pod."""
+        return self.states[node]
+
+    def suffer(self, state: str, seconds: float) -> None:
+        """Have the primary be so for a while."""
+        self.states["pg1"] = state
+        for _ in range(round(seconds / DOUBT_SECONDS)):
+            self.succession.turn()
+
+    @property
+    def holder(self) -> str:
+        """Who has the lock."""
+        return self.etcd.value("leader")
+
+
+@pytest.fixture(autouse=True)
+def log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """What the pod's log shows."""
+    caplog.set_level(logging.INFO)
+    return caplog
+
+
+@pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
+def test_takes_the_lock(log: pytest.LogCaptureFixture, state: str, patience: float) -> None:
+    """Not before its time; half of it when nobody is there any more. One line, with evidence."""
+    lab = Lab()
+    lab.suffer(state, patience - 2 * DOUBT_SECONDS)
+    assert lab.holder == "pg1"
+    lab.suffer(state, 3 * DOUBT_SECONDS)
+
+    assert lab.holder == "pg2"
+    evidence = "" if state == GONE else ", bail renouvelé il y a plus de 4 s"
+    assert log.messages[1:] == [
+        f"succession : pg1 : {state}, {patience:.0f},0 s{evidence} ; verrou pris",
+        "succession : ne surveille personne",
+    ]
+
+
+def test_lock_ends_with_the_lease_of_its_own_patroni() -> None:
+    """Else it would outlive a successor that dies too."""
+    lab = Lab()
+    lab.suffer(GONE, 2)
+
+    assert lab.etcd.rows["leader"]["lease"] == lab.etcd.rows["members/pg2"]["lease"]
+
+
+KEYS: dict[str, dict[str, object]] = {
+    "maintenance": {"config": {**CONFIG, "pause": True}},
+    "désactivée": {"config": {**CONFIG, "succession_seconds": 0}},
+    "cluster d'avant": {"config": {"loop_wait": 2}},
+    "pas synchrone": {"sync": {**SYNC, "sync_standby": "pg3"}},
+    "sans synchrone": {"sync": {**SYNC, "sync_standby": None}},
+    "/sync d'un autre": {"sync": {**SYNC, "leader": "pg3"}},
+    "quorum": {"sync": {**SYNC, "sync_standby": "pg2,pg3", "quorum": 1}},
+    "jamais promu": {"members_pg2": {"tags": {"failover_priority": 0}}},
+}
+
+
+@pytest.mark.parametrize("keys", KEYS.values(), ids=KEYS)
+def test_leaves_it_to_the_lease(keys: dict[str, object]) -> None:
+    """Whatever the evidence, for as long as it lasts."""
+    lab = Lab(**keys)
+    lab.suffer(GONE, 30)
+
+    assert lab.holder == "pg1"
+
+
+def test_renewed_lease_is_a_sign_of_life(log: pytest.LogCaptureFixture) -> None:
+    """Only the link between the two is cut; said once, however long it takes."""
+    lab = Lab()
+    lab.etcd.left = FRESH
+    lab.suffer(MUTE, 30)
+
+    assert lab.holder == "pg1"
+    assert [m for m in log.messages if "lien coupé entre nous" in m] == log.messages[1:]
+
+
+def test_primary_that_serves_again(log: pytest.LogCaptureFixture) -> None:
+    """Nothing adds up from one silence to the next; one that nearly counted is told."""
+    lab = Lab()
+    for _ in range(10):
+        lab.suffer(MUTE, 1.5)
+        lab.suffer("", DOUBT_SECONDS)
+
+    assert lab.holder == "pg1"
+    assert log.messages[1:] == ["succession : muet 1,5 s ; surveille pg1"] * 10
+
+
+def test_own_sleep_is_no_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A frozen standby wakes up in the middle of a question that is an hour old."""
+    lab = Lab()
+    hours = itertools.count(step=3600.0)
+    monkeypatch.setattr(time, "monotonic", lambda: next(hours))
+    lab.suffer(GONE, DOUBT_SECONDS)
+
+    assert lab.holder == "pg1"
+
+
+def test_preferred_standby_goes_first(log: pytest.LogCaptureFixture) -> None:
+    """For a second: the far one takes over when the near one does not."""
+    lab = Lab(sync={**SYNC, "sync_standby": "pg2,pg3"}, members_pg3=PREFERRED)
+    lab.suffer(GONE, 1.8)
+    assert lab.holder == "pg1"
+    lab.suffer(GONE, 0.4)
+
+    assert lab.holder == "pg2"
+    assert "un réplica synchrone préféré passe d'abord" in log.messages[1]
+
+
+def test_primary_never_seen_is_left() -> None:
+    """After a power cut, the standby may be back first."""
+    lab = Lab()
+    lab.succession.served = ""
+    lab.suffer(GONE, 30)
+
+    assert lab.holder == "pg1"
+
+
+def test_standby_that_left_etcd_takes_nothing() -> None:
+    """Its Patroni has no lease that could carry the lock."""
+    lab = Lab()
+    del lab.etcd.rows["members/pg2"]
+    lab.suffer(GONE, 30)
+
+    assert lab.holder == "pg1"
+
+
+def test_unfit_standby_takes_nothing(log: pytest.LogCaptureFixture) -> None:
+    """Its Patroni could not promote it."""
+    lab = Lab()
+    lab.states["pg2"] = MUTE
+    lab.suffer(GONE, 30)
+
+    assert lab.holder == "pg1"
+    assert "pg2 ne peut pas prendre sa place (ne répond pas)" in log.messages[1]
+
+
+@pytest.mark.parametrize("name", ["leader", "sync"])
+def test_what_changed_meanwhile_is_left(log: pytest.LogCaptureFixture, name: str) -> None:
+    """Between the last look and the transaction; it is judged anew."""
+    lab = Lab()
+
+    def ask(node: str, _path: str) -> str:
+        if node == "pg1":
+            return GONE
+        lab.etcd.put(name, lab.etcd.value(name))  # our own node is asked last
+        return ""
+
+    lab.succession.ask = ask
+    lab.suffer(GONE, 1)
+
+    assert lab.holder == "pg1"
+    assert log.messages[1].endswith("le verrou ou /sync vient de changer")
+
+
+def test_says_who_is_watched() -> None:
+    """By a key that lives as long as the process."""
+    lab = Lab()
+
+    assert lab.etcd.value("succession/pg2") == "pg1"
+    assert lab.etcd.rows["succession/pg2"]["lease"] == "9"
+
+
+def test_little_is_asked_at_rest() -> None:
+    """One question to the primary and one to etcd each time; the sign is renewed now and then."""
+    lab = Lab()
+    lab.etcd.paths.clear()
+    pauses = [lab.succession.turn() for _ in range(5)]
+
+    assert pauses == [REST_SECONDS] * 5
+    assert lab.etcd.paths == ["/kv/range"] * 5
+
+
+def monitor_sees(monkeypatch, *paths):
+    """What this node's monitor has touched lately."""
+    monkeypatch.setattr("succession.succession.touched_within", lambda path, _: path in paths)
+
+
+@pytest.mark.parametrize(("seen", "holder"), [([PROBE_PASSED], "pg2"), ([], "pg1")])
+def test_stalled_primary(monkeypatch, seen, holder):
+    """Although it answers and renews its lease; not by a standby that is as blocked."""
+    monitor_sees(monkeypatch, *seen)
+    lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
+    lab.etcd.left = FRESH
+    lab.suffer("", 3)
+
+    assert lab.holder == holder
+
+
+def test_stall_that_ends_in_time(monkeypatch):
+    """What etcd says at the moment of the decision counts."""
+    monitor_sees(monkeypatch, PROBE_PASSED)
+    lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
+    lab.etcd.left = FRESH
+    lab.suffer("", 1)
+    lab.etcd.put("health/pg1", {"stalled": ""})
+    lab.suffer("", 5)
+
+    assert lab.holder == "pg1"
+
+
+def test_silent_primary_that_still_commits(monkeypatch):
+    """Its lease may be late by five times the patience."""
+    monitor_sees(monkeypatch, WAL_RECEIVED)
+    lab = Lab()
+    lab.suffer(MUTE, 60)
+    assert lab.holder == "pg1"
+    lab.etcd.left = 9
+    lab.suffer(MUTE, 1)
+
+    assert lab.holder == "pg2"

@@ -1,0 +1,145 @@
+"""No acknowledged write is lost, in whatever order things happen.
+
+Every interleaving of a primary P, two synchronous standbys and etcd, looked through one by one. P
+never steps down here, and may fall silent or come back at any moment: nothing depends on it, nor on
+its lease, which a stalled primary goes on renewing. What
+Patroni does is that of 4.1.5 (``Ha._process_multisync_replication``, ``KVCache``).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import pytest
+from failover.keys import Keys, decoded
+
+from tests.unit.failover_lab import PREFIX, Etcd
+
+Names = frozenset[str]
+STANDBYS = frozenset({"S", "T"})
+
+
+class Takeover(NamedTuple):
+    """A transaction in etcd: the keys that must not have changed, those written, in its order."""
+
+    compared: tuple[str, ...]
+    written: tuple[str, ...]
+
+
+def real() -> Takeover:
+    """Return the one that docker/failover sends."""
+    sent = Keys(PREFIX, [*Etcd().rows.values()]).takeover("pg2")
+    names = [decoded(row["key"]).removeprefix(PREFIX) for row in sent["compare"]]
+    puts = (row["request_put"]["key"] for row in sent["success"])
+    return Takeover(tuple(names), tuple(decoded(key).removeprefix(PREFIX) for key in puts))
+
+
+class State(NamedTuple):
+    """Everything that matters at one moment."""
+
+    # In etcd: who holds the lock, and which standbys /sync lists.
+    lock: str = "P"
+    listed: Names = STANDBYS
+    # P's Patroni: does it believe in its lock, does it know the revision of /sync, without which
+    # it cannot write that key, and what has it yet to learn from etcd?
+    believes: bool = True
+    current: bool = True
+    unseen: tuple[str, ...] = ()
+    # P's PostgreSQL: whom commits wait for, and whom they will once Patroni has told it.
+    awaited: Names = STANDBYS
+    ordered: Names | None = None
+    # The standbys: who receives from P, who has every acknowledged write, whose agent.py has
+    # read keys that are still the same, who was promoted.
+    fed: Names = STANDBYS
+    complete: Names = STANDBYS
+    ready: Names = frozenset()
+    promoted: str = ""
+
+
+def primary(s: State, takeover: Takeover) -> Iterator[tuple[str, State]]:
+    """Yield what P may do next, and what is then."""
+    if s.unseen:
+        first, *rest = s.unseen
+        lost, learnt = first == "leader", first == "sync"
+        now = s._replace(believes=s.believes and not lost, current=s.current or learnt)
+        yield f"P learns of {first}", now._replace(unseen=tuple(rest))
+    ready = frozenset[str]() if "sync" in takeover.compared else s.ready
+    if s.awaited <= s.fed:
+        yield "P acknowledges a write", s._replace(complete=s.complete & s.awaited)
+    if s.ordered is not None:
+        yield "P waits for fewer", s._replace(awaited=s.ordered, ordered=None)
+    elif s.believes and s.current:
+        for name in s.listed:
+            left = s.listed - {name}
+            yield f"P strikes {name}", s._replace(listed=left, ordered=left, ready=ready)
+        for name in (s.fed & s.complete & s.awaited) - s.listed:
+            yield f"P lists {name}", s._replace(listed=s.listed | {name}, ready=ready)
+    for name in (s.fed & s.complete) - s.awaited:
+        yield f"P waits for {name} too", s._replace(awaited=s.awaited | {name})
+
+
+def standby(name: str, s: State, takeover: Takeover) -> Iterator[tuple[str, State]]:
+    """Yield what a standby may do next."""
+    me = frozenset({name})
+    if s.promoted != name:
+        yield f"{name} loses P", s._replace(fed=s.fed - me)
+        yield f"{name} follows P", s._replace(fed=s.fed | me, complete=s.complete | me)
+    if s.lock == "P" and name in s.listed:
+        yield f"{name} reads etcd", s._replace(ready=s.ready | me)
+    if name in s.ready:
+        taken = s._replace(lock=name, ready=frozenset(), unseen=s.unseen + takeover.written)
+        known = s.current and "sync" not in takeover.written
+        yield f"{name} takes the lock", taken._replace(current=known)
+    if s.lock == name and not s.promoted:
+        # Patroni writes /sync first.
+        now = s._replace(promoted=name, fed=s.fed - me, current=False)
+        yield f"{name} is promoted", now._replace(unseen=(*s.unseen, "sync"))
+
+
+def loss(takeover: Takeover) -> list[str]:
+    """Return the shortest way to lose a write; empty when there is none."""
+    before: dict[State, tuple[State, str] | None] = {State(): None}
+    queue = deque(before)
+    while queue:
+        state = queue.popleft()
+        moves = [*primary(state, takeover)]
+        moves += [move for name in STANDBYS for move in standby(name, state, takeover)]
+        for what, found in moves:
+            if found in before:
+                continue
+            before[found] = state, what
+            if found.promoted and found.promoted not in found.complete:
+                return _story(before, found)
+            queue.append(found)
+    return []
+
+
+def _story(before: dict[State, tuple[State, str] | None], end: State) -> list[str]:
+    told = []
+    while step := before[end]:
+        end, what = step
+        told.append(what)
+    return told[::-1]
+
+
+def test_nothing_is_lost() -> None:
+    """By the transaction as it is."""
+    assert loss(real()) == []
+
+
+WRONG = {
+    "/sync not written again": Takeover(("leader", "sync"), ("leader",)),
+    "/sync written first": Takeover(("leader", "sync"), ("sync", "leader")),
+    "/sync not compared": Takeover(("leader",), ("leader", "sync")),
+}
+
+
+@pytest.mark.parametrize("takeover", WRONG.values(), ids=WRONG)
+def test_each_part_is_needed(takeover: Takeover) -> None:
+    """Without it P strikes the heir, acknowledges a write alone, and the heir is promoted."""
+    story = loss(takeover)
+
+    assert [what for what in story if "strikes" in what or "acknowledges" in what] != []
+    assert story[-1].endswith("is promoted")

@@ -1,0 +1,152 @@
+"""Undoing a fault when the engine fails, or twice; tests/resilience plays the faults."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from citadelle.apply.nodes import etcd_member
+from citadelle.base.errors import CitadelleError
+from citadelle.lab.faults import cleanup, containers
+from citadelle.lab.faults.catalogue import etcd
+from citadelle.model.cluster import Cluster
+from tests.laboratory import ETCD, PG
+from tests.unit import chaos_lab
+from tests.unit.factory import CLUSTER
+
+ORDER = containers.order(CLUSTER.topology)
+FIRST, PEER, THIRD = (etcd_member.peer_url(CLUSTER.topology, node) for node in ETCD)
+
+
+@pytest.fixture
+def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
+    """Return an engine whose containers all run."""
+    return chaos_lab.Engine().install(monkeypatch)
+
+
+def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What an operator stopped on purpose stays stopped."""
+    engine = chaos_lab.Engine(pg1="exited", pg2="exited").install(monkeypatch)
+    field = chaos_lab.field()
+    field.touched = {"pg2"}
+    containers.revive(field)
+
+    assert engine.verbs() == [("start", "pg2")]
+
+
+def test_touched_before_it_is_killed(engine: chaos_lab.Engine) -> None:
+    """The engine may have killed one of two before it failed."""
+    engine.refused = ("kill",)
+    field = chaos_lab.field()
+    with pytest.raises(CitadelleError):
+        containers.kill(field, *containers.pod("pg1"))
+
+    assert field.touched == {"pg1", "pg1-gw"}
+
+
+def test_gateways_wake_before_postgresql() -> None:
+    """A woken zombie then meets at once the clients that were sent to it."""
+    assert all(ORDER.index(f"{node}-gw") < ORDER.index(node) for node in PG)
+
+
+@pytest.mark.parametrize("node", ETCD)
+def test_no_network_holder_is_touched(node: str) -> None:
+    """A pod's namespace, its addresses and its cuts live in its holder."""
+    assert node in ORDER
+    assert not any(name.endswith("-net") for name in ORDER)
+
+
+class Quorum:
+    """etcd's answers to the requests of a rejoin."""
+
+    calls: list[tuple[str, dict[str, object]]]
+    asked: list[tuple[str, ...]]
+    learners = 0
+
+    def __init__(self, cluster: Cluster, nodes: Sequence[str]) -> None:
+        self.token, self.topology = "", cluster.topology
+        self.asked.append(tuple(nodes))
+
+    def login(self, user: str, _password: str) -> None:
+        """Note who asks."""
+        self.calls.append(("login", {"user": user}))
+
+    def call(self, path: str, body: dict[str, object], _nodes=()) -> dict[str, object]:
+        """Know etcd1 and the lost etcd2."""
+        self.calls.append((path, body))
+        known = [{"ID": "11", "peerURLs": [FIRST]}, {"ID": "22", "peerURLs": [PEER]}]
+        return {"members": known, "member": {"ID": "23"}}
+
+    def counter(self, _node: str, _name: str) -> int:
+        """Say whether the member only learns."""
+        return self.learners
+
+
+@pytest.fixture
+def quorum(monkeypatch: pytest.MonkeyPatch) -> type[Quorum]:
+    """Give the rejoin this quorum."""
+    monkeypatch.setattr(Quorum, "calls", [], raising=False)
+    monkeypatch.setattr(Quorum, "asked", [], raising=False)
+    monkeypatch.setattr(etcd_member, "Etcd", Quorum)
+    monkeypatch.setattr(etcd, "Etcd", Quorum)
+    return Quorum
+
+
+def lost(node: str) -> Any:  # noqa: ANN401  # a Field
+    """Return a field on which one member lost its data."""
+    field = chaos_lab.field()
+    field.wiped = {node}
+    return field
+
+
+def test_a_member_with_data_is_not_replaced(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:
+    """A second restore, or a crash between two steps, does not make it forget again."""
+    engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
+    etcd.rejoin(lost("etcd2"))
+
+    assert quorum.calls == []
+
+
+def test_a_learner_with_data_is_taken_in_anew(
+    engine: chaos_lab.Engine, quorum: type[Quorum], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A return that stopped before the vote: the member serves, and counts in no majority."""
+    monkeypatch.setattr(quorum, "learners", 1)
+    engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
+    etcd.rejoin(lost("etcd2"))
+
+    assert quorum.calls[-1] == ("/cluster/member/promote", {"ID": "23"})
+
+
+@pytest.mark.parametrize("node", ETCD)
+def test_members_are_asked_of_the_others(
+    engine: chaos_lab.Engine, quorum: type[Quorum], node: str
+) -> None:
+    """A learner answers « rpc not supported for learner » (seen with etcd1, the first asked)."""
+    etcd.rejoin(lost(node))
+
+    assert quorum.asked == [tuple(other for other in ETCD if other != node)]
+
+
+def test_no_password_on_a_command_line(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:
+    """Root's password is only in the body of a request."""
+    etcd.rejoin(lost("etcd2"))
+    secret = CLUSTER.settings.etcd_root_password.reveal()
+
+    assert not any(secret in word for argv in engine.commands for word in argv)
+
+
+def test_mending_goes_on_past_a_failure(
+    monkeypatch: pytest.MonkeyPatch, quorum: type[Quorum]
+) -> None:
+    """One container that is gone does not keep the others down."""
+    stopped = {name.replace("-", "_"): "exited" for name in ORDER}
+    engine = chaos_lab.Engine(**stopped).install(monkeypatch)
+    engine.refused = (CLUSTER.topology.container("etcd1"),)
+    engine.said = {etcd_member.WAL: "0.wal", "qdisc": "[]"}
+    problems = cleanup.everything(CLUSTER)
+
+    assert problems
+    assert {name for verb, name in engine.verbs() if verb == "start"} == set(ORDER)

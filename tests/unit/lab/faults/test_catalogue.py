@@ -1,0 +1,182 @@
+"""The list of faults: complete, documented, and in step with the configuration that it breaks."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT
+from citadelle.lab.faults import command
+from citadelle.lab.faults.catalogue import FAULTS, SHORT, etcd, named, network, proxies, storage
+from citadelle.lab.faults.fault import Fault
+from citadelle.lab.faults.loads import IN_FLIGHT
+from tests.unit import factory
+
+NAMES = [fault.name for fault in FAULTS]
+PAGE = ROOT / "docs" / "pannes.md"
+# Longest write gap (seconds), and errors of pooled clients: the tables of issues 4 and 14.
+TARGETS = {
+    "bascule-planifiee": (3, 0),
+    "redemarrage-tournant": (3, 0),
+    "postgres-tue": (4, IN_FLIGHT),
+    "pod-arrete": (5, IN_FLIGHT),
+    "patroni-tue": (2.5, IN_FLIGHT),
+    "pod-tue": (2.5, IN_FLIGHT),
+    "pod-gele": (4, IN_FLIGHT),
+    "pod-isole": (4, None),
+    "etcd-chef-et-primaire-tues": (5, IN_FLIGHT),
+    "repartiteur-tue": (2, IN_FLIGHT),
+    "pgbouncer-tue": (2, IN_FLIGHT),
+    "passerelle-tuee": (2, IN_FLIGHT),
+    "etcd-membre-tue": (2, IN_FLIGHT),
+    "site-distant-perdu": (2, IN_FLIGHT),
+    "lien-coupe": (2, IN_FLIGHT),
+    "noeud-prefere-perdu": (None, IN_FLIGHT),
+}
+# What the short set may hold its faults for, all together (seconds): the rest of ten minutes is
+# some twenty seconds around each fault, and the cluster's own start.
+SHORT_SECONDS = 120
+
+every_fault = pytest.mark.parametrize("fault", FAULTS, ids=NAMES)
+
+
+def config(name: str) -> str:
+    """Return a template of config/."""
+    return (ROOT / "config" / name).read_text(encoding="utf-8")
+
+
+def number(name: str, pattern: str) -> int:
+    """Return the number that a template gives a setting."""
+    found = re.search(pattern, config(name), re.M)
+    assert found, pattern
+    return int(found[1])
+
+
+def test_names_are_distinct() -> None:
+    """They are typed on a command line."""
+    assert len(set(NAMES)) == len(NAMES)
+    assert all(re.fullmatch(r"[a-z]+(-[a-z]+)+", name) for name in NAMES)
+
+
+@pytest.mark.parametrize(("name", "targets"), TARGETS.items(), ids=TARGETS)
+def test_targets(name: str, targets: tuple[float | None, int | None]) -> None:
+    """Those of the issues, no easier."""
+    (fault,) = named(name)
+
+    assert (fault.max_gap_seconds, fault.max_pooled_errors) == targets
+
+
+@every_fault
+def test_no_promotion_where_the_text_says_so(fault: Fault) -> None:
+    """What operators read, and what is judged, are one."""
+    assert fault.expectation.startswith("Pas de bascule") == (fault.promotes is False)
+
+
+@every_fault
+def test_no_target_below_the_least_gap(fault: Fault) -> None:
+    """No run could meet both."""
+    assert (fault.min_gap_seconds or 0) <= (fault.max_gap_seconds or float("inf"))
+
+
+@every_fault
+def test_no_fault_may_lose_a_write(fault: Fault) -> None:
+    """With synchronous replication, none of these is an excuse; the whole site is one."""
+    assert fault.loses_nothing == (fault.name != "centre-prefere-perdu")
+
+
+@every_fault
+def test_told_in_the_documentation(fault: Fault) -> None:
+    """One line for each: what happens, what users see."""
+    assert f"| `{fault.name}` |" in PAGE.read_text(encoding="utf-8")
+
+
+def test_the_documentation_tells_no_other() -> None:
+    """A fault that went away is not promised any more."""
+    expected = PAGE.read_text(encoding="utf-8").partition("\n## Mesuré")[0]
+    told = re.findall(r"^\| `([a-z-]+)` \|", expected, re.M)
+
+    assert told == [name for name in told if name in NAMES]
+    assert len(told) == len(NAMES)
+
+
+def test_the_short_set_is_short() -> None:
+    """It is part of every verification: ten minutes in all."""
+    topology = factory.topology(PATRONI_TTL="20", PATRONI_LOOP_WAIT="2", PATRONI_RETRY_TIMEOUT="5")
+
+    assert sum(fault.hold(topology) for fault in named(*SHORT)) <= SHORT_SECONDS
+
+
+def test_unknown_name() -> None:
+    """Said before anything is provoked."""
+    with pytest.raises(CitadelleError, match="Panne inconnue : postgres-tuee"):
+        named("postgres-tue", "postgres-tuee")
+
+
+def test_chosen_faults() -> None:
+    """A list, all of them, or the short set by default."""
+    assert [f.name for f in command.chosen(" pod-tue, postgres-tue", everything=False)] == [
+        "postgres-tue",
+        "pod-tue",
+    ]
+    assert command.chosen("", everything=True) == FAULTS
+    assert {f.name for f in command.chosen("", everything=False)} == set(SHORT)
+
+
+def test_one_choice_at_a_time() -> None:
+    """Two contradict each other."""
+    with pytest.raises(CitadelleError, match="pas les deux"):
+        command.chosen("pod-tue", everything=True)
+
+
+@pytest.mark.parametrize(("runs", "hold"), [(0, None), (1, 0.0), (1, -3.0)])
+def test_numbers_are_positive(runs: int, hold: float | None) -> None:
+    """Refused before the cluster is even looked at."""
+    with pytest.raises(CitadelleError, match="positifs"):
+        command.play(factory.CLUSTER, FAULTS, runs, hold)
+
+
+def test_the_words_that_a_rejoin_changes() -> None:
+    """The delivered file holds each, once."""
+    text = config("etcd/etcd.yml.j2")
+
+    assert re.findall(r"^initial-cluster-state: .*$", text, re.M) == ["initial-cluster-state: new"]
+    assert len(re.findall(r"^initial-cluster: ", text, re.M)) == 1
+
+
+def test_the_silent_standby_is_given_up() -> None:
+    """The cut lasts longer than the primary waits for a mute standby, and four of its rounds."""
+    timeout = number("patroni/patroni.yml.j2", r"wal_sender_timeout: (\d+)s")
+
+    assert timeout + 8 < network.SILENT_SECONDS
+
+
+def test_the_reload_is_seen_to_its_end() -> None:
+    """Old sessions are cut at `hard-stop-after`; the load is still there."""
+    limit = number("haproxy/haproxy.cfg.j2", r"hard-stop-after (\d+)s")
+
+    assert limit < proxies.RELOAD_SECONDS
+
+
+def test_clients_outlast_the_lost_quorum() -> None:
+    """They wait at the poolers: the quorum is back before they are sent away."""
+    patience = number("pgbouncer/pgbouncer.ini.j2", r"query_wait_timeout = (\d+)")
+
+    assert patience / 2 > etcd.QUORUM_SECONDS
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [("2", (8, True, 2.5)), ("0", (28, False, None))])
+def test_without_succession(seconds: str, expected: tuple[float, bool, float | None]) -> None:
+    """The lease decides: it is waited for, and has no target."""
+    timers = {"PATRONI_TTL": "20", "PATRONI_LOOP_WAIT": "2", "PATRONI_RETRY_TIMEOUT": "5"}
+    topology = factory.topology(**timers, SUCCESSION_SECONDS=seconds)
+    (fault,) = named("pod-tue")
+    found = fault.held(None, topology)
+
+    assert (fault.hold(topology), found.succeeded, found.max_gap_seconds) == expected
+
+
+def test_a_full_disk_lets_existing_files_live() -> None:
+    """One byte less than a segment of 16 MiB: in-place writes go on, a new segment cannot end."""
+    assert storage.FULL_BYTES + 1 == 16 * 2**20

@@ -1,0 +1,42 @@
+"""The load beside a fault: it must write, and leave poolers in time."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from citadelle.apply.nodes import node_restart
+from citadelle.base.errors import CitadelleError
+from citadelle.lab.faults import loads, run
+from citadelle.lab.load.ledger import Ledger
+from citadelle.lab.load.load import Load
+from citadelle.lab.load.load_plan import LoadPlan
+from tests.unit import factory
+
+
+@pytest.mark.parametrize(
+    ("pooled", "direct", "unheard"),
+    [(0, 0, ["pooler", "direct"]), (0, 1, ["pooler"]), (1, 0, ["direct"]), (1, 1, [])],
+)
+def test_loads_that_do_not_write_yet(
+    tmp_path: Path, pooled: int, direct: int, unheard: list[str]
+) -> None:
+    """Each by its own entrance: one that writes says nothing of the other."""
+    sides = [Load(LoadPlan(threads=1), Ledger(tmp_path, 1)) for _ in range(2)]
+    for load, writes in zip(sides, (pooled, direct), strict=True):
+        load.recorder.acknowledged = writes
+        load.ledger.close()
+
+    assert loads.Loads(*sides).unheard() == unheard
+
+
+def test_pooled_clients_leave_within_a_drain() -> None:
+    """What docs/changements.md asks of applications that must see no error during a roll."""
+    assert loads.LIFETIME_SECONDS < node_restart.DRAIN_SECONDS
+
+
+def test_strict_pooling_is_refused() -> None:
+    """The watcher cannot write past the poolers there: it would prove nothing."""
+    with pytest.raises(CitadelleError, match="POOLING=strict"):
+        run.require(factory.topology(POOLING="strict"))

@@ -1,0 +1,19 @@
+"""The soak's draw."""
+
+from itertools import islice
+
+from citadelle.lab.faults import pairs, soak
+
+
+def drawn(seed, seconds=3600):
+    """One round at most."""
+    return [f.name for f in islice(soak.draw(soak.UNAIDED, seed, seconds), 2 * len(soak.UNAIDED))]
+
+
+def test_a_seed_gives_one_order_of_every_fault():
+    """And time ends it."""
+    assert drawn(1) == drawn(1) != drawn(2)
+    assert {*drawn(1)[::2]} == {fault.name for fault in soak.UNAIDED}
+    first = {name.partition("+")[0] for name in drawn(1)[1::2]}
+    assert first == {fault.name for fault in (*pairs.FIRST, *pairs.WITH_REPOSITORY)}
+    assert len(drawn(1, -1)) == 1

@@ -1,0 +1,14 @@
+"""What a restored copy lacks: a hole is a loss, an end is only the age of the last archive."""
+
+from __future__ import annotations
+
+from citadelle.lab import restore_drill
+from citadelle.lab.load.ledger import Entry
+
+
+def test_hole_is_a_loss_and_an_end_is_none() -> None:
+    """Whatever the clocks say; of the second client nothing was archived yet."""
+    sent = [Entry(1, client, n, at=0) for client, n in ((1, 1), (1, 2), (1, 3), (1, 4), (2, 1))]
+
+    assert list(restore_drill._missing(sent, {(1, 1), (1, 2), (1, 3)})) == []
+    assert "1 écriture" in " ".join(restore_drill._missing(sent, {(1, 1), (1, 3)}))

@@ -1,0 +1,70 @@
+"""Moments as people, logs and psql write them: understood, or refused with the reason."""
+
+import random
+from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from citadelle.model.parsing import timestamps
+
+PARIS = ZoneInfo("Europe/Paris")
+NOW = datetime(2026, 12, 17, 15, 30, tzinfo=PARIS)
+MEANT = {
+    "2026-12-17 10:41": "12-17 09:41",
+    "2026-12-17T10:41:30": "12-17 09:41:30",
+    "16/12/2026 à 10 h 41": "12-16 09:41",
+    "le 16/12/2026 à 21 h 41 min 14 s": "12-16 20:41:14",
+    "hier 18\u00a0h": "12-16 17:00",
+    "hier a\u0300 18 heures": "12-16 17:00",
+    "Avant-hier 8h05": "12-15 07:05",
+    "aujourd’hui 9 h": "12-17 08:00",
+    "10:41": "12-17 09:41",
+    # Later than now: the last time that it was so late.
+    "18 h": "12-16 17:00",
+    "15:00 UTC": "12-16 15:00",
+    "2026-12-14 10:41:13.123 UTC": "12-14 10:41:13.123",
+    "2026-12-14 10:41:13,123 CET": "12-14 09:41:13.123",
+    "2026-12-14 10:41:13.123456+01": "12-14 09:41:13.123456",
+    "2026-12-14 10:41:13 -0330": "12-14 14:11:13",
+    "2026-12-14T10:41:13Z": "12-14 10:41:13",
+    "2026-12-14T10:41:13.123456789Z": "12-14 10:41:13.123456",
+    "14/12/2026 10:41:13 (Indian/Reunion)": "12-14 06:41:13",
+    "2026-10-25 02:30+02": "10-25 00:30",
+    "2026-10-25 02:30+01:00": "10-25 01:30",
+    "il y a 10 minutes": "12-17 14:20",
+    "Il y a une heure et 30 s": "12-17 13:29:30",
+    "il y a 1h30": "12-17 13:00",
+    # Elapsed time, across a change of clocks.
+    "il y a 8 semaines": "10-22 14:30",
+}
+
+
+@pytest.mark.parametrize("text", MEANT)
+def test_understood(text):
+    """Without a time zone, in that of .env."""
+    assert timestamps.parse(text, NOW) == datetime.fromisoformat(f"2026-{MEANT[text]}Z")
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        *((text, "attendu") for text in ("", "demain", "10", "il y a 3 mois", "il y a 10")),
+        *((text, "n'existe pas") for text in ("2026-02-30 10:00", "25:00", "2026-03-29 02:30")),
+        *((text, "fuseau inconnu") for text in ("10:41 PM", "10:41 IST", "10:41+25")),
+        ("2026-10-25 02:30", r"deux fois.*02:30:00\+02:00.*02:30:00\+01:00"),
+    ],
+)
+def test_refused(text, reason):
+    """Rather than taken for another one."""
+    with pytest.raises(ValueError, match=reason):
+        timestamps.parse(text, NOW)
+
+
+def test_moment_that_a_failed_restore_names_is_read_exactly():
+    """To the microsecond: it is the time of a commit."""
+    dice = random.Random(28)  # noqa: S311
+    for _ in range(300):
+        moment = datetime.fromtimestamp(dice.uniform(1.7e9, 2e9), UTC)
+        shown = datetime.fromtimestamp(moment.timestamp(), PARIS).isoformat(" ")
+        assert timestamps.parse(shown, NOW) == moment

@@ -1,0 +1,50 @@
+"""A wait for health lasts as long as a node advances, and no longer."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle.base import progress
+from citadelle.base.errors import CitadelleError
+from citadelle.observe import replay_progress
+
+REPLAY = "5 postgres: c: startup recovering 0000000100000000{:08}"
+
+
+def waited(monkeypatch, processes):
+    """Return when a wait of 90 s ends, for a node that is healthy after an hour."""
+    slept = []
+    clock = SimpleNamespace(monotonic=lambda: len(slept), sleep=slept.append)
+    monkeypatch.setattr(progress, "time", clock)
+    progress.wait_progressing(
+        lambda: f"pg1 arrêté depuis {len(slept)} s" if len(slept) < 3600 else None,
+        lambda: replay_progress.of(processes(len(slept))),
+        "Sain",
+        90,
+    )
+    return len(slept)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [REPLAY, "{} pg_rewind -D x", "{} /usr/bin/postgres --single", "{} postgres: c: startup  "],
+)
+def test_slow_node_is_waited_for(monkeypatch, line):
+    """Forty times the deadline."""
+    assert waited(monkeypatch, line.format) == 3600
+
+
+@pytest.mark.parametrize(
+    "processes",
+    [
+        "7 pg_rewind -D x".format,
+        lambda second: f"{second % 5} pg_basebackup",
+        "{} postgres: c: startup waiting for 000000010000000000000003".format,
+        f"{REPLAY}\n1 postgres: c: walreceiver streaming 0/1".format,
+    ],
+    ids=["frozen", "fails in a loop", "lacks WAL", "healthy neighbour"],
+)
+def test_node_that_does_not_advance_is_given_up(monkeypatch, processes):
+    """Although the text of its state changes."""
+    with pytest.raises(CitadelleError, match="pg1 arrêté"):
+        waited(monkeypatch, processes)

@@ -1,0 +1,214 @@
+"""Who did what: a line of PostgreSQL becomes an act, a forged one does not."""
+
+from __future__ import annotations
+
+import io
+import json
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, streams
+from citadelle.deploy import compose
+from citadelle.observe import show, trail
+from tests.unit import factory
+
+LINE = {
+    "timestamp": "2026-01-02 03:04:05.678 UTC",
+    "user": "dr_martin",
+    "dbname": "app",
+    "pid": 12,
+    "remote_host": "192.0.2.7",
+    "session_id": "a.b",
+    "line_num": 3,
+    "error_severity": "LOG",
+    "file_name": "pgaudit.c",
+    "application_name": "dossiers",
+    "backend_type": "client backend",
+}
+READ = "AUDIT: OBJECT,4,1,READ,SELECT,TABLE,public.patients,{},{}"
+
+
+def entry(message: str, **other: object) -> dict[str, Any]:
+    """Return a line of the log."""
+    return {**LINE, "message": message, **other}
+
+
+def act(message: str, **other: object) -> trail.Act:
+    """Return the act that a line tells."""
+    found = trail.act_of("pg2", entry(message, **other))
+    assert found
+    return found
+
+
+def test_read_says_table_statement_and_parameters() -> None:
+    """What an auditor asks: this patient's record."""
+    found = act(READ.format('"SELECT ""nom"", id FROM patients WHERE id = $1"', "4711"))
+
+    assert (found.kind, found.target) == ("lecture", "SELECT public.patients")
+    assert found.text == 'SELECT "nom", id FROM patients WHERE id = $1  [4711]'
+    assert " pg2 dr_martin app 192.0.2.7 dossiers : lecture SELECT public.patients\n" in str(found)
+
+
+def test_cut_line_is_still_an_act() -> None:
+    """Its statement ends somewhere: quotes stay open, the last fields are missing."""
+    found = act('AUDIT: SESSION,4,1,READ,SELECT,TABLE,public.patients,"SELECT ""x', truncated=True)
+
+    assert (found.target, found.text) == ("SELECT public.patients", 'SELECT "x')
+
+
+@pytest.mark.parametrize("state", ["28P01", "28000", "42501"])
+def test_refusal_is_an_act(state: str) -> None:
+    """Who was not let in, who lacked a right."""
+    found = act("permission denied", state_code=state, file_name="aclchk.c")
+
+    assert (found.kind, found.target) == ("refus", state)
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"file_name": "pl_exec.c"},  # RAISE LOG 'AUDIT: …'
+        {"backend_type": "parallel worker"},
+        {"file_name": "xlog.c", "state_code": "57P01"},
+    ],
+)
+def test_other_line_is_none(other: dict[str, str]) -> None:
+    """Forged, repeated, or about something else."""
+    assert trail.act_of("pg1", entry(READ.format("SELECT 1", "<none>"), **other)) is None
+
+
+def test_pgaudit_s_own_errors_are_no_acts() -> None:
+    """Nobody did « pgaudit stack is not empty »."""
+    assert trail.act_of("pg1", entry("pgaudit stack is not empty")) is None
+
+
+def test_shown_act_drives_no_terminal() -> None:
+    """Whatever its author called himself."""
+    found = act(READ.format("SELECT 1", "<none>"), application_name="x\x1b[2J\nfaux")
+
+    assert "x\\u001b[2J\\nfaux" in str(found)
+
+
+def test_whole_line_is_harmless_json() -> None:
+    """A terminal obeys U+009B as it does ESC, and RFC 8259 lets it stand as it is."""
+    found = act(READ.format("SELECT 'é\x9b2J'", "<none>")).json
+
+    assert "é\\u009b2J" in found
+    assert json.loads(found)["message"].endswith("SELECT 'é\x9b2J',<none>")
+
+
+@pytest.fixture
+def image(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What would be read from a running cluster."""
+    monkeypatch.setattr(compose, "image", lambda *_: "log")
+
+
+@pytest.mark.usefixtures("image")
+def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Anybody can try to log in under such a name; PostgreSQL writes it down as it came."""
+    refused = json.dumps(entry("no pg_hba.conf entry", state_code="28000", user="NAME"))
+    lines = [refused.encode().replace(b"NAME", b"\xff")]
+    monkeypatch.setattr(streams, "command", lambda _: _stream(lines))
+    found = list(trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC)))
+
+    assert [a.kind for a in found] == ["refus"] * 3
+
+
+@pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168)])
+def test_since_so_long_ago(text: str, hours: int) -> None:
+    """In French letters."""
+    found = datetime.now(UTC) - trail.since(text)
+
+    assert abs(found - timedelta(hours=hours)) < timedelta(seconds=5)
+
+
+def test_since_a_date() -> None:
+    """In the operator's own time zone."""
+    assert trail.since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
+
+
+def test_since_is_explained() -> None:
+    """Rather than guessed."""
+    with pytest.raises(CitadelleError, match="attendu 24h, 7j"):
+        trail.since("hier")
+
+
+@pytest.mark.usefixtures("image")
+def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """And the two lines that pgAudit writes of one act are one."""
+
+    def command(argv: list[str]) -> Any:  # noqa: ANN401  # a context manager
+        node = next(a for a in argv if "log-pg" in a).partition("log-")[2][:3]
+        second = {"pg1": 1, "pg2": 2, "pg3": 3}[node]
+        lines = [
+            entry(
+                READ.format(f"{node}{turn}", ""), timestamp=f"2026-01-02 0{turn}:00:0{second} UTC"
+            )
+            for turn in (1, 1, 2)
+        ]
+        lines[2]["message"] = lines[2]["message"].replace(",4,1,", ",5,1,")
+        return _stream([json.dumps(line).encode() for line in lines])
+
+    monkeypatch.setattr(streams, "command", command)
+    monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
+    found = trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC))
+
+    assert [a.text for a in found] == ["pg11", "pg21", "pg31", "pg12", "pg22", "pg32"]
+
+
+class _stream(list[bytes]):  # noqa: N801  # stands for a function's result
+    def __enter__(self) -> _stream:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        return
+
+
+def test_postgresql_s_line_is_readable() -> None:
+    """As its plain log was; a line break in it stays inside the line."""
+    text = json.dumps(entry('role "x\ny" does not exist', error_severity="FATAL", detail="d"))
+    found = show.log_line(f"pg1-log  | {text}\n")
+
+    assert found.startswith("pg1-log  | 2026-01-02 03:04:05.678 UTC 12 dr_martin app 192.0.2.7 ")
+    assert found.endswith('FATAL:  role "x\\ny" does not exist (d)')
+
+
+def test_any_line_is_harmless() -> None:
+    """A pooler writes the name of its client too."""
+    assert show.log_line("pgbouncer1  | user=\x1b[31m\n") == "pgbouncer1  | user=\\u001b[31m"
+
+
+@pytest.mark.parametrize("said", ['LOG user={"timestamp":', '\t{"timestamp": "", "message": ""}'])
+def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
+    """Neither believed nor in the way."""
+    assert show.log_line(f"pgbouncer1  | {said}\n") == f"pgbouncer1  | {said}"
+
+
+@pytest.mark.parametrize(
+    ("node", "names"), [("", []), ("pg1", ["pg1", "pg1-log"]), ("pg1-gw", ["pg1-gw"])]
+)
+def test_writers(node: str, names: list[str]) -> None:
+    """What PostgreSQL says is kept beside it."""
+    assert show.writers(node) == names
+
+
+def test_operator_is_that_of_the_login() -> None:
+    """Whatever name the session takes later; a client of the network is no operator."""
+    login = "connection authorized: user=postgres database=app application_name=exploitant:al@poste"
+    read = READ.format("SELECT 1", "<none>")
+    lines = [
+        entry(login, remote_host="[local]", file_name="postinit.c"),
+        entry(read, remote_host="[local]", application_name="autre"),
+        entry(login, session_id="c.d", file_name="postinit.c"),
+        entry(read, session_id="c.d", application_name="exploitant:al@poste"),
+    ]
+    stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
+
+    signed, other = trail._acts("pg1", stream)
+
+    assert (signed.operator, other.operator) == ("al@poste", "")
+    assert "[local] exploitant:al@poste : lecture" in str(signed)
+    assert json.loads(signed.json)["operator"] == "al@poste"

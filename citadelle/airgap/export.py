@@ -13,7 +13,7 @@ from pathlib import Path
 from citadelle.airgap import archives, leaks, manifest, manual, minisign, parts, room, source
 from citadelle.airgap.manifest import Origin
 from citadelle.airgap.minisign import Signer
-from citadelle.airgap.parts import PARTS, Making
+from citadelle.airgap.parts import PARTS, BundleBuild
 from citadelle.base.commit import short
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
@@ -113,7 +113,7 @@ def _signer(request: Request) -> Signer:
     return signer
 
 
-def _prepare(request: Request, origin: Origin, steps: Steps) -> Making:
+def _prepare(request: Request, origin: Origin, steps: Steps) -> BundleBuild:
     """Have images and Patroni's wheels built if a part needs them, and an empty folder."""
     base = ""
     if "images" in request.parts:
@@ -121,7 +121,7 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> Making:
     if not {"images", "wheels"}.isdisjoint(request.parts):
         base = image_build.wheels(request.cluster, steps)
     folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"
-    making = Making(request.cluster.topology, base, platform.machine(), folder, steps)
+    making = BundleBuild(request.cluster.topology, base, platform.machine(), folder, steps)
     # What an interrupted export left would count as taken.
     with room.told(folder):
         shutil.rmtree(folder, ignore_errors=True)
@@ -130,7 +130,7 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> Making:
     return making
 
 
-def _search(request: Request, making: Making, signer: Signer) -> None:
+def _search(request: Request, making: BundleBuild, signer: Signer) -> None:
     with making.steps.step("Recherche de secrets"):
         found = leaks.require_none(making.folder, leaks.needles(request.cluster, signer))
     console.print(f"    {found.places} fichiers, {found.size / 1e6:.0f} Mo lus : aucun secret")

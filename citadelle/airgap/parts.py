@@ -26,7 +26,7 @@ _MANUAL = 5_000_000
 
 
 @dataclass(frozen=True)
-class Making:
+class BundleBuild:
     """A bundle being made: what of, and where it grows."""
 
     topology: Topology
@@ -40,42 +40,42 @@ class Making:
         return imagefiles.sources(self.topology, self.base)
 
 
-def tools(making: Making) -> None:
+def tools(making: BundleBuild) -> None:
     """Write the two programs of the other side."""
     for path in source.tools():
         shutil.copyfile(path, making.folder / path.name)
         (making.folder / path.name).chmod(0o755)
 
 
-def repository(making: Making) -> None:
+def repository(making: BundleBuild) -> None:
     """Write the commit."""
     with making.steps.step("Dépôt"):
         source.archive(making.folder / "repository")
 
 
-def manual_(making: Making) -> None:
+def manual_(making: BundleBuild) -> None:
     """Write the manual's site."""
     with making.steps.step("Manuel"):
         manual.build(making.folder / "manual")
 
 
-def wheels(making: Making) -> None:
+def wheels(making: BundleBuild) -> None:
     """Write every Python's wheels."""
     wheels_.gather(making.folder / "wheels", making.machine, making.steps)
 
 
-def images_(making: Making) -> None:
+def images_(making: BundleBuild) -> None:
     """Write the images' archive."""
     with making.steps.step("Images"):
         imagefiles.save(making.topology, making.base, making.folder / "images")
 
 
-def debian(making: Making) -> None:
+def debian(making: BundleBuild) -> None:
     """Write the Debian packages."""
     debs.gather(making.folder / "debian", making.topology.settings, making.steps)
 
 
-def rpms(making: Making) -> None:
+def rpms(making: BundleBuild) -> None:
     """Copy what ``invoke airgap.rpms`` has left: lists, and packages if they were fetched."""
     if not any(RPMS.rglob("*.txt")):
         console.print(
@@ -88,7 +88,7 @@ def rpms(making: Making) -> None:
         shutil.copytree(RPMS, making.folder / "rpms", ignore=unfinished)
 
 
-def inventory(making: Making) -> None:
+def inventory(making: BundleBuild) -> None:
     """Write the SBOMs and licences of the wheels and images that the bundle holds."""
     packed = sorted(making.folder.glob("wheels/**/*.whl"))
     listing = making.folder / "images" / imagefiles.LISTING
@@ -107,7 +107,7 @@ def inventory(making: Making) -> None:
 
 
 def _looks(
-    making: Making, listing: Mapping[str, Mapping[str, str]]
+    making: BundleBuild, listing: Mapping[str, Mapping[str, str]]
 ) -> Iterator[tuple[str, sbom.Image]]:
     for stage, image in making.images().items():
         row = listing[stage]
@@ -131,7 +131,7 @@ def _components(found: list[tuple[str, sbom.Image]]) -> Iterator[sbom.Component]
 
 
 def _write_sbom(
-    making: Making, what: str, components: Iterator[sbom.Component] | list[sbom.Component]
+    making: BundleBuild, what: str, components: Iterator[sbom.Component] | list[sbom.Component]
 ) -> None:
     target = making.folder / "sbom" / f"{what}.cdx.json"
     target.parent.mkdir(exist_ok=True)
@@ -140,7 +140,7 @@ def _write_sbom(
 
 
 # In the order in which they are made: the inventory reads what the others have written.
-PARTS: Mapping[str, Callable[[Making], None]] = {
+PARTS: Mapping[str, Callable[[BundleBuild], None]] = {
     "repository": repository,
     "manual": manual_,
     "wheels": wheels,
@@ -164,7 +164,7 @@ def require(wanted: Collection[str]) -> None:
         )
 
 
-def needs(making: Making, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
+def needs(making: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
     """Return the bytes that are to be written, by folder: the bundle, what is kept for the next."""
     sizes = {"repository": _SOURCES, "wheels": _WHEELS, "debian": _DEBIAN, "sbom": _SBOM}
     sizes |= {"manual": _MANUAL, "rpms": room.taken(RPMS)}

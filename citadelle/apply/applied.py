@@ -70,7 +70,7 @@ class Record:
 
 def inputs(cluster: Cluster) -> dict[str, str]:
     """Return all that a workstation brings to the cluster, by name."""
-    settings, places = cluster.settings, cluster.topology.places
+    settings, places = cluster.settings, cluster.topology.inventory
     typed = env_file.with_defaults(env_file.read(cluster.home.env_file).values)
     found = {}
     for name in FIELDS.keys() - LOCAL:

@@ -68,7 +68,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         _reopen_poolers(cluster, ran)
         readiness.wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
-        settle(cluster)
+        reconcile(cluster)
         data_volumes.ensure_unarchived(cluster, *cluster.pg)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
@@ -99,7 +99,7 @@ def _up_without(
     """Start the nodes that have their disks, then raise CitadelleError for the ``absent`` ones."""
     # Their networks start: without one, the next `up` would take them for new nodes.
     left = {name for node in absent for name in cluster.topology.services(node)}
-    left = {*spare, *(left - {*cluster.topology.holders})}
+    left = {*spare, *(left - {*cluster.topology.pause_containers})}
     after = "Les autres nœuds tournent."
     try:
         prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
@@ -190,7 +190,7 @@ def create(cluster: Cluster) -> Steps:
     dr_state.refuse(cluster.home, "Créer")
     steps = Steps()
     install(cluster, steps)
-    delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.readers)
+    delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.consumers)
     with steps.step("Réseaux et conteneurs"):
         compose.up(cluster, *cluster.topology.container_names, start=False)
     return steps
@@ -223,10 +223,10 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
         subnets.renumber_networks(cluster, steps)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):
-        others = [c for c in cluster.topology.readers if c.role is not Role.PG]
+        others = [c for c in cluster.topology.consumers if c.role is not Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
         # Who joins must be let in before anything else can be seen to work.
-        reload.filters(cluster, _running(cluster) & {*cluster.topology.holders})
+        reload.filters(cluster, _running(cluster) & {*cluster.topology.pause_containers})
 
 
 def have_images(cluster: Cluster, steps: Steps) -> None:
@@ -243,7 +243,7 @@ def install_postgres(cluster: Cluster, steps: Steps, *, whole: bool = True) -> N
             validate.patroni(cluster, pending)
         else:
             validate.settings(cluster)
-        nodes = [c for c in cluster.topology.readers if c.role is Role.PG]
+        nodes = [c for c in cluster.topology.consumers if c.role is Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), nodes)
 
 
@@ -260,7 +260,9 @@ def restart(cluster: Cluster, node: str) -> None:
     require_known(cluster.topology, node)
     maintenance_state.refuse(cluster, node)
     names = [
-        name for name in cluster.topology.services(node) if name not in cluster.topology.holders
+        name
+        for name in cluster.topology.services(node)
+        if name not in cluster.topology.pause_containers
     ]
     engine.containers.restart(*map(cluster.topology.container, names), grace=STOP_SECONDS)
     readiness.wait_healthy(cluster)
@@ -294,12 +296,12 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
     Each is killed after ``grace`` seconds, by default those of its definition.
     """
     topology = cluster.topology
-    first, last = {*names} & {*topology.nodes}, {*names} & {*topology.holders}
+    first, last = {*names} & {*topology.nodes}, {*names} & {*topology.pause_containers}
     for group in filter(None, (first, {*names} - first - last, last)):
         engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
-def settle(cluster: Cluster) -> None:
+def reconcile(cluster: Cluster) -> None:
     """Bring accounts and the shared configuration to what .env says, through the primary."""
     accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
     share_configuration(cluster)

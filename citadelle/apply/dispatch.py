@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from citadelle.apply import bootstrap, readiness, reload, teardown
 from citadelle.apply.maintenance import node_maintenance
 from citadelle.apply.nodes import node_restart
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import switchover
@@ -23,7 +23,7 @@ RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
 
 
 def perform(
-    roll: Roll, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
+    roll: OperationContext, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
 ) -> None:
     """Stop at the first action that fails, and name the nodes that were not touched."""
     watch = {*roll.cluster.topology.watch}
@@ -47,15 +47,15 @@ def perform(
 
 
 def deliver_files(
-    roll: Roll, image: str, only: Callable[[str], bool] | None, names: Collection[str]
+    roll: OperationContext, image: str, only: Callable[[str], bool] | None, names: Collection[str]
 ) -> None:
     """Deliver these containers' files, or ``only`` some paths."""
-    if readers := [reader for reader in roll.cluster.topology.readers if reader.name in names]:
+    if readers := [reader for reader in roll.cluster.topology.consumers if reader.name in names]:
         with roll.steps.step("Livraison des fichiers"):
             delivery.deliver(roll.cluster, image, readers, only)
 
 
-def act(roll: Roll, batch: Sequence[Action]) -> None:
+def act(roll: OperationContext, batch: Sequence[Action]) -> None:
     """Carry out one action, or those that are done together."""
     cluster, action = roll.cluster, batch[0]
     if action.kind in (*RESTARTS, *node_maintenance.KINDS):
@@ -78,7 +78,7 @@ def act(roll: Roll, batch: Sequence[Action]) -> None:
             bootstrap.start_alone(cluster, action.containers)
 
 
-def _restart(roll: Roll, action: Action) -> None:
+def _restart(roll: OperationContext, action: Action) -> None:
     """Restart one node of a healthy cluster, and wait until it is healthy again."""
     cluster, node = roll.cluster, action.target
     readiness.wait_healthy(cluster, HEALTH_SECONDS)

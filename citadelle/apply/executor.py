@@ -13,7 +13,7 @@ from citadelle.apply import applied, bootstrap, directory, dispatch, readiness, 
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_leader, join
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import diff, planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
@@ -123,7 +123,7 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
     return found
 
 
-def _begin(roll: Roll, scope: Scope, *, strays: bool) -> Plan:
+def _begin(roll: OperationContext, scope: Scope, *, strays: bool) -> Plan:
     """Return the plan, once a move of disk that was cut short is finished."""
     found = prepare(roll.cluster, scope, strays=strays)
     if not found.online and disk_moves.resume(roll.cluster, roll.steps):
@@ -134,7 +134,11 @@ def _begin(roll: Roll, scope: Scope, *, strays: bool) -> Plan:
 
 
 def run(
-    roll: Roll, scope: Scope = PENDING, approve: Approve = rolling_only, *, strays: bool = False
+    roll: OperationContext,
+    scope: Scope = PENDING,
+    approve: Approve = rolling_only,
+    *,
+    strays: bool = False,
 ) -> Status | None:
     """Bring the cluster to what is described; with ``strays``, while a node is being removed.
 
@@ -168,7 +172,7 @@ def run(
 
 
 def _converge(
-    roll: Roll, found: Plan, scope: Scope, approve: Approve, *, strays: bool
+    roll: OperationContext, found: Plan, scope: Scope, approve: Approve, *, strays: bool
 ) -> Status | None:
     cluster = roll.cluster
     changed: dict[str, None] = {}
@@ -202,7 +206,7 @@ def _converge(
     return seen
 
 
-def _finish(roll: Roll, found: Plan) -> Status | None:
+def _finish(roll: OperationContext, found: Plan) -> Status | None:
     """See that the cluster serves, and do what follows from its state rather than from files."""
     cluster, steps, health = roll.cluster, roll.steps, found.observed.health
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
@@ -248,7 +252,7 @@ def _in_force(found: Plan, names: Iterable[str]) -> None:
             console.print(plain(f"  En vigueur : {name} = {value} ({', '.join(having)})"))
 
 
-def online(roll: Roll, *, certificates: bool = False) -> None:
+def online(roll: OperationContext, *, certificates: bool = False) -> None:
     """Do only what restarts nothing, also on a cluster that is not healthy.
 
     With ``certificates``, deliver and reload those and nothing else.
@@ -297,7 +301,7 @@ def _certificates(found: Plan) -> list[Action]:
     ]
 
 
-def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
+def _carry_out(roll: OperationContext, found: Plan, scope: Scope) -> Scope:
     """Carry a plan out, or its start alone; return what is still asked for."""
     cluster, steps = roll.cluster, roll.steps
     _require_libraries(roll, found)
@@ -328,7 +332,7 @@ def _carry_out(roll: Roll, found: Plan, scope: Scope) -> Scope:
     return replace(scope, force=False)
 
 
-def _require_libraries(roll: Roll, found: Plan) -> None:
+def _require_libraries(roll: OperationContext, found: Plan) -> None:
     """Refuse new images on which a database would lose an extension."""
     topology, leader = roll.cluster.topology, found.observed.health.leader
     if leader and rollout.new_image(found.desired, found.observed, leader):
@@ -349,7 +353,7 @@ def _serving(found: Plan) -> set[str]:
     return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}
 
 
-def _validate(roll: Roll, found: Plan) -> None:
+def _validate(roll: OperationContext, found: Plan) -> None:
     """Have new configurations accepted by their components before any is delivered."""
     cluster, delivered = roll.cluster, found.of(Kind.DELIVER)
 

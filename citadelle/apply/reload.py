@@ -53,7 +53,7 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
     known = {container.name: container for container in cluster.topology.containers}
     there = delivery.listing(cluster, containers.look(cluster)[0], [one.target for one in actions])
     # A pod's filter first: it may keep out who checks the others.
-    first = [one for one in actions if one.target in cluster.topology.holders]
+    first = [one for one in actions if one.target in cluster.topology.pause_containers]
     done: dict[str, float] = {}
 
     def one(action: Action) -> None:

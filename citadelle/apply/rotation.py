@@ -13,7 +13,7 @@ import httpx
 
 from citadelle import pki
 from citadelle.apply import applied, executor, readiness, reload
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import Wait
@@ -56,7 +56,7 @@ ADVANCE = {
 }
 
 
-def authorities(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
+def authorities(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
     """Replace the authorities of these planes.
 
     All steps of a plane that components alone know; of the others one, for who is outside must
@@ -72,12 +72,12 @@ def authorities(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
     _advance(cluster, planes, roll)
 
 
-def _apply(cluster: Cluster, roll: Roll) -> None:
+def _apply(cluster: Cluster, roll: OperationContext) -> None:
     """Bring the cluster to what lies on disk now, node by node, with the roll's options."""
     executor.run(replace(roll, cluster=cluster))
 
 
-def _advance(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
+def _advance(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
     """Take each plane a step further, and those inside the cluster to the end."""
     while planes:
         for plane in planes:
@@ -90,7 +90,7 @@ def _advance(cluster: Cluster, planes: Collection[str], roll: Roll) -> None:
         ]
 
 
-def everything(cluster: Cluster, roll: Roll) -> None:
+def everything(cluster: Cluster, roll: OperationContext) -> None:
     """Replace all that the cluster alone knows, and every certificate, in three rolls.
 
     The first one brings the new passwords, the new certificates and the new authorities at once:
@@ -105,29 +105,29 @@ def everything(cluster: Cluster, roll: Roll) -> None:
     _advance(cluster, planes, roll)
 
 
-def certificates(cluster: Cluster, roll: Roll) -> None:
+def certificates(cluster: Cluster, roll: OperationContext) -> None:
     """Issue every certificate anew, with another key."""
     pki.renew(cluster)
     _apply(cluster, roll)
 
 
-def passwords(cluster: Cluster, roll: Roll) -> None:
+def passwords(cluster: Cluster, roll: OperationContext) -> None:
     """Give every internal password another value; pooled clients wait for a second or two."""
     _change_passwords(cluster, roll)
     # Patroni's neighbours in its container read the passwords at their start.
     _apply(Cluster.load(cluster.home), roll)
 
 
-def _change_passwords(cluster: Cluster, roll: Roll) -> None:
+def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
     """Have everybody use the new ones; some still remember the old file.
 
     From etcd's on, `up` would end it too, with a cut: .env has the new ones.
     """
     old, new = _renewed(cluster, roll)
     steps, image = Steps(), images.name(new.topology, "pod")
-    poolers = [c for c in new.topology.readers if c.role is Role.PGBOUNCER]
+    poolers = [c for c in new.topology.consumers if c.role is Role.PGBOUNCER]
     with steps.step("etcd"):
-        delivery.deliver(new, image, [c for c in new.topology.readers if c not in poolers])
+        delivery.deliver(new, image, [c for c in new.topology.consumers if c not in poolers])
         # Patroni then finds the password in what was delivered (docker/overrides/etcd3.py).
         etcd_users.change_root(new, old.settings.etcd_root_password)
         etcd_users.ensure_auth(new)
@@ -155,7 +155,7 @@ def _change_passwords(cluster: Cluster, roll: Roll) -> None:
     new.home.rotation.unlink()
 
 
-def _renewed(cluster: Cluster, roll: Roll) -> tuple[Cluster, Cluster]:
+def _renewed(cluster: Cluster, roll: OperationContext) -> tuple[Cluster, Cluster]:
     """Return the cluster with the old passwords, which are kept meanwhile, and with new ones."""
     kept = cluster.home.rotation
     if not kept.exists():

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.clients import engine, https
 from citadelle.clients.postgres import SSL_REQUEST
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import DOORS, Protocol
+from citadelle.model.network.listeners import LISTENERS, Protocol
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.roles import Container, Role
 from citadelle.pki import chains
@@ -36,11 +36,11 @@ def outdated(cluster: Cluster, container: Container) -> str | None:
 def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, str, str, bytes]]:
     """Yield each port, the plane and name of its certificate, and the one that it shows."""
     topology, node = cluster.topology, container.node
-    for door in DOORS:
-        if door.guard is container.role and node in topology.of(door.kind):
-            port = getattr(cluster.settings, door.port.lower())
-            shown = _shown(topology.inside(node, door.network), port, door.protocol)
-            yield port, door.server_plane, node, shown
+    for listener in LISTENERS:
+        if listener.guard is container.role and node in topology.of(listener.kind):
+            port = getattr(cluster.settings, listener.port.lower())
+            shown = _shown(topology.inside(node, listener.network), port, listener.protocol)
+            yield port, listener.server_plane, node, shown
     # Those of the loopback, each asked from a container of its pod that has Python.
     inner = {
         Role.PG: (node, cluster.settings.patroni_rest_port, "rest"),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from packaging.utils import canonicalize_name
 
 from citadelle.apply import executor
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, table
@@ -30,7 +30,7 @@ _SECURITY = {True: "oui", False: "", None: "?"}
 
 
 @dataclass(frozen=True)
-class News:
+class AvailableUpdates:
     """What an update would change."""
 
     # By version, the images in use that hold the earlier one.
@@ -44,7 +44,7 @@ class News:
         return self.outdated or self.behind
 
 
-def look(cluster: Cluster, steps: Steps) -> News:
+def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     """Compare the images in use with those that are ready, and these with what Debian has.
 
     Raises:
@@ -63,7 +63,7 @@ def look(cluster: Cluster, steps: Steps) -> News:
         used = containers.images(cluster.topology, containers.inspected(cluster))
         freshness.confirm(cluster.home, used)
     found = changes(running if behind else best.values(), best, held, newer)
-    return News(found, outdated=bool(newer) or not ready, behind=behind)
+    return AvailableUpdates(found, outdated=bool(newer) or not ready, behind=behind)
 
 
 def _running(cluster: Cluster) -> set[str]:
@@ -120,7 +120,7 @@ def changes(
     return found
 
 
-def show(news: News) -> None:
+def show(news: AvailableUpdates) -> None:
     """Print what is newer, then what it comes to."""
     if news.changes:
         grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
@@ -140,7 +140,7 @@ def show(news: News) -> None:
         console.print("Images à jour : Debian n'a rien de plus récent.")
 
 
-def run(roll: Roll, news: News) -> None:
+def run(roll: OperationContext, news: AvailableUpdates) -> None:
     """Make the images anew if they must be, then replace the nodes one by one.
 
     Raises:

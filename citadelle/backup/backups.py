@@ -67,7 +67,7 @@ def warnings(
         yield "aucun dépôt de sauvegardes (backup1, machines.yml) : un DELETE de trop est définitif"
         return
     node = topology.backup[0]
-    if len(topology.places.datacenters) > 1 and not topology.is_remote(node):
+    if len(topology.inventory.datacenters) > 1 and not topology.is_remote(node):
         yield f"{node} est dans le centre préféré : le perdre emporte les sauvegardes"
     if repository is None:
         yield f"{node} ne dit pas ce qu'il garde : « invoke logs --node {node} »"

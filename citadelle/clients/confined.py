@@ -10,7 +10,7 @@ from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.engine import cli, hosts, podman, proxies
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 # What root needs, and no more, to write files that belong to others.
 WRITE_ANY = ("CHOWN", "DAC_OVERRIDE", "FOWNER")
@@ -117,10 +117,10 @@ class Confined:
         argv = (*cli.options(interactive=stdin is not None), *self._argv(program, arguments))
         return cli.docker("run", "--rm", *argv, stdin=stdin, seconds=seconds, aloud=aloud)
 
-    def spawn(self, program: str, *arguments: str) -> Located:
+    def spawn(self, program: str, *arguments: str) -> LocatedName:
         """Start a program and return its container at once, which goes with it."""
         said = cli.docker("run", "--rm", "--detach", *self._argv(program, arguments))
-        return Located(said.strip(), engine.where(self.image))
+        return LocatedName(said.strip(), engine.where(self.image))
 
     def detach(self, name: str, program: str, *arguments: str) -> None:
         """Start a program (none: the image's); its container and its log stay after it."""
@@ -188,7 +188,7 @@ class Confined:
         if self._mounts(Bind):
             yield "label=disable"
         elif mode == "container" and engine.system.has_selinux(machine):
-            level = engine.containers.get(Located(holder, machine)).selinux_level
+            level = engine.containers.get(LocatedName(holder, machine)).selinux_level
             yield f"label=level:{level or 's0'}"
 
 

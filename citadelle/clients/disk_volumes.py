@@ -22,7 +22,7 @@ from citadelle.clients import engine, jobs, keeper
 from citadelle.clients.confined import UNLISTED, WRITE_ANY, Bind, Confined, Mount, Volume, labels
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import disk_layout
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 ENGINE = ""
 # Beside a volume that moves: its copy, the record that the copy replaces it, and what it was.
@@ -90,9 +90,9 @@ class Store:
     ca: str
     machine: Machine
 
-    def name(self, volume: str) -> Located:
+    def name(self, volume: str) -> LocatedName:
         """Return the engine's name of a volume."""
-        return Located(f"{self.cluster}_{volume}", self.machine)
+        return LocatedName(f"{self.cluster}_{volume}", self.machine)
 
     def places(self) -> dict[str, str]:
         """Return the place of each volume, as the engine has it."""
@@ -211,9 +211,9 @@ class Store:
     def _mount(self, volume: str, place: str, *, read_only: bool) -> Volume:
         return Volume(self.name(volume), place, read_only, bare=True)
 
-    def worker(self, node: str) -> Located:
+    def worker(self, node: str) -> LocatedName:
         """Return the container that copies for a node; it may outlive a killed command."""
-        return Located(f"{self.cluster}-{node}-disque", self.machine)
+        return LocatedName(f"{self.cluster}-{node}-disque", self.machine)
 
     def work(self, order: str, volumes: Mapping[str, str], tell: Callable[[str], None]) -> None:
         """Have docker/postgres/disks.py work on two volumes, each with its mount point."""

@@ -17,7 +17,7 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh, tunnel
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 
 # One answer: etcd and Patroni answer in milliseconds, or are in trouble.
 TIMEOUT_SECONDS = 3.0
@@ -56,7 +56,7 @@ def request(  # noqa: PLR0913  # one HTTP request
 ) -> httpx.Response:
     """Send one request to an address, checking the certificate against ``server_name``.
 
-    One that knows its machine (``Located``) is reached from there.
+    One that knows its machine (``LocatedName``) is reached from there.
 
     Raises:
         httpx.HTTPError: when no answer comes within ``seconds``.
@@ -90,7 +90,7 @@ def connection(address: str, port: int, seconds: float) -> socket.socket:
 
 def _entered(address: IPv4Address | str, port: int) -> str | None:
     """Return the socket that leads to an address of another machine; None for one from here."""
-    if not isinstance(address, Located) or not address.machine.ssh:
+    if not isinstance(address, LocatedName) or not address.machine.ssh:
         return None
     try:
         return str(tunnel.path(address.machine, f"{address}:{port}"))

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from citadelle.model.topology.networks import ATTACHED
 
 LOOPBACK = {"input": 'iif "lo" accept', "output": 'oif "lo" accept'}
@@ -50,7 +50,7 @@ def addresses(topology: Topology, nodes: Iterable[str], networks: Iterable[str] 
 def holder(topology: Topology, node: str) -> str:
     """Return the container whose network namespace is the node's, by the engine's name."""
     own = f"{node}-net"
-    return topology.container(own if own in topology.holders else node)
+    return topology.container(own if own in topology.pause_containers else node)
 
 
 def running(container: str) -> bool:
@@ -71,5 +71,5 @@ def helper(image: str, network: str) -> Confined:
 
 def run(container: str, image: str, program: str, *argv: str, stdin: str = "") -> str:
     """Run a program of the image in the network namespace of a container; return what it says."""
-    inside = helper(Located(image, engine.where(container)), f"container:{container}")
+    inside = helper(LocatedName(image, engine.where(container)), f"container:{container}")
     return inside.run(program, *argv, stdin=stdin.encode(), seconds=HELPER_SECONDS)

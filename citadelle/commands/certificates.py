@@ -62,14 +62,14 @@ def certs_renew(_c: Context) -> None:
     """
     from citadelle import pki
     from citadelle.apply import applied, executor
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
 
     with operator("la même commande reprend où elle en était"), alone("certs.renew"):
         cluster = current_cluster()
         pki.fingerprint(cluster.home)  # no authority is made here
         applied.refuse_older(cluster)
         issued = pki.ensure(cluster)
-        executor.online(Roll(cluster), certificates=True)
+        executor.online(OperationContext(cluster), certificates=True)
         console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service.")
         warn(pki.ageing(cluster))
 

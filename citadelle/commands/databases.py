@@ -76,7 +76,7 @@ def named(name: str) -> str:
 def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     """Write a database into the file unless it is declared so, and create it."""
     from citadelle.apply import executor
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared, state
@@ -103,7 +103,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
         raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")
-    executor.online(Roll(cluster))
+    executor.online(OperationContext(cluster))
     found = declared.look(cluster.topology, leader)
     if name not in found.databases:
         raise CitadelleError("\n".join(state.lost(cluster.settings, found)))

@@ -9,7 +9,7 @@ from contextlib import closing
 from invoke.exceptions import Exit
 
 from citadelle.apply import executor
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
@@ -20,7 +20,7 @@ from citadelle.databases import accounts, declared
 from citadelle.databases.dump import dumpall_text, load_state, loader, loading, transfer
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall_plan import Plan
-from citadelle.databases.dump.load_job import Filling, Lines, Outcome, Tell
+from citadelle.databases.dump.load_job import Lines, LoadJob, Outcome, Tell
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
@@ -89,7 +89,7 @@ class Load:
             )
         try:
             catalog_edit.added(self.cluster, one.name, loading.declaration(one.name, one))
-            Filling(self.topology, self.leader, Database(one.name), one).check()
+            LoadJob(self.topology, self.leader, Database(one.name), one).check()
         except CitadelleError as error:
             return " ; ".join(str(error).split("\n  ")[1:]) or str(error)
         return ""
@@ -130,13 +130,13 @@ class Load:
                 if dump and one in plan.taken and not self._done(one.name):
                     console.print(plain(f"    {one.name}"))
                     target = future.settings.catalog.database(one.name)
-                    work = Filling(self.topology, self.leader, target, one, command=self.command)
+                    work = LoadJob(self.topology, self.leader, target, one, command=self.command)
                     work.family = plan.roles.keys()
                     loading.load(work, dump, tell)
 
     def _open(self, plan: Plan) -> None:
         cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
-        executor.online(Roll(cluster))
+        executor.online(OperationContext(cluster))
         for one in plan.taken:
             if not (outcome := self._done(one.name)):
                 raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")

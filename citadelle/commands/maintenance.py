@@ -40,14 +40,14 @@ def machines_drain(
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
     from citadelle.apply.maintenance import maintenance
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.observe.operations import maintenance_state
 
     with operator(AGAIN):
         if hours < 0:
             raise CitadelleError("--hours : un nombre d'heures, 0 ou plus.")
-        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         if plan:
             planner.show(actions := maintenance.plan(work.cluster, machine))
             console.print("Rien n'a été changé." if actions else "Rien à faire.")
@@ -67,12 +67,12 @@ def machines_resume(_c: Context, machine: str = "") -> None:
     Code 0 : le cluster est sain, la machine suivante peut être vidée.
     """
     from citadelle.apply.maintenance import maintenance
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.observe import status
     from citadelle.observe.operations import maintenance_state
 
     with operator("la même commande reprend"), alone("machines.resume"):
-        work = Roll(current_cluster())
+        work = OperationContext(current_cluster())
         if (state := maintenance.recorded(work.cluster, machine)) is None:
             status.health(work.cluster).require()
             console.print("Rien à faire : aucune machine n'est en maintenance.")
@@ -109,13 +109,13 @@ def machines_reboot(
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """
     from citadelle.apply.maintenance import reboot
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import sudo
 
     with operator(AGAIN):
         if minutes < 1:
             raise CitadelleError("--minutes : au moins 1.")
-        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         reboot.await_last(work, minutes)
         machines = reboot.remaining(work.cluster, machine)
         names = ", ".join(one.name for one in machines)

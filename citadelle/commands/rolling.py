@@ -18,7 +18,7 @@ from citadelle.commands.shared import alone, confirm, current_cluster, operator,
 
 if TYPE_CHECKING:
     from citadelle.apply.plan.planner import Plan
-    from citadelle.apply.switchover.transactions import Patience
+    from citadelle.apply.switchover.transactions import DrainTimeout
     from citadelle.model.cluster import Cluster
 
 DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
@@ -28,14 +28,14 @@ PATIENCE = {
 }
 
 
-def patience(wait: int, terminate_after: str) -> Patience:
+def patience(wait: int, terminate_after: str) -> DrainTimeout:
     """Return what --wait and --terminate-after say."""
-    from citadelle.apply.switchover.transactions import Patience
+    from citadelle.apply.switchover.transactions import DrainTimeout
 
     delay = Whole(terminate_after) if terminate_after else None
     if wait < 0 or (delay or 0) < 0:
         raise CitadelleError("--wait et --terminate-after : un nombre de secondes, 0 ou plus.")
-    return Patience(wait, delay)
+    return DrainTimeout(wait, delay)
 
 
 @task(
@@ -111,7 +111,7 @@ def up(
     """
     from citadelle import pki
     from citadelle.apply import applied, bootstrap, executor
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.backup import vault
     from citadelle.deploy import services
@@ -128,7 +128,7 @@ def up(
 
     with operator(), alone("up"):
         cluster = current_cluster()
-        work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(cluster, Steps(), drain, patience(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn([*inventory_rules.warned(cluster.topology), *ends])
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
@@ -200,11 +200,11 @@ def roll(
     revient pas, les autres intacts. Exemple : invoke roll --node pgbouncer1
     """
     from citadelle.apply import executor
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan.rollout import Scope
 
     with operator("« invoke roll » recommence, nœud par nœud"), alone("roll"):
-        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         executor.run(work, Scope(force=not pending, node=node))
         work.show()
 
@@ -230,12 +230,12 @@ def update(
     """
     from citadelle import pki
     from citadelle.apply import update as update_
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import engine
 
     resume = "« invoke update » reprend où il en était"
     with operator(resume), contextlib.nullcontext() if check else alone("update"):
-        work = Roll(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         engine.require()
         pki.require(work.cluster)
         news = update_.look(work.cluster, work.steps)

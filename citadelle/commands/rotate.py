@@ -44,7 +44,7 @@ def rotate(
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """
     from citadelle.apply import rotation
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.rotation import OUTSIDE
     from citadelle.observe.operations import dr_state, maintenance_state
 
@@ -53,7 +53,7 @@ def rotate(
         dr_state.refuse(cluster.home, "Remplacer des secrets")
         maintenance_state.refuse(cluster)
         planes = _planes(authority)
-        work = Roll(cluster, Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(cluster, Steps(), drain, patience(wait, terminate_after))
         if all:
             rotation.everything(cluster, work)
             passwords = certificates = False

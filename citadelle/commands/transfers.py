@@ -101,7 +101,7 @@ def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked:
     from citadelle.clients.patroni import Patroni
     from citadelle.databases.dump import dumpall_text, load_state, loading
     from citadelle.databases.dump.dump_survey import Survey
-    from citadelle.databases.dump.load_job import Filling
+    from citadelle.databases.dump.load_job import LoadJob
 
     path, base, owner, source, script = asked
     topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
@@ -121,7 +121,7 @@ def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked:
         target = _target(cluster, leader, name, keys)
         warn(() if script else loading.announced(topology, leader, target, survey))
         with steps.step(f"Chargement de « {plain(name)} »") as tell:
-            work = Filling(topology, leader, target, survey, command=command, script=script)
+            work = LoadJob(topology, leader, target, survey, command=command, script=script)
             sql = dumpall_text.dump(lines(tell), rank) if source else lines(tell)
             outcome = loading.load(work, sql, tell)
     _serve(cluster, name, keys if new else {}, outcome)
@@ -278,7 +278,7 @@ def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Out
 def db_drop(_c: Context, name: str, yes: bool = False) -> None:
     """Supprimer une base ET SES DONNÉES, ses slots et ses rôles, après confirmation."""
     from citadelle.apply import executor
-    from citadelle.apply.nodes.node_restart import Roll
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import dropping
@@ -307,7 +307,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         if listed:
             cluster = catalog_edit.remove(cluster, name)
         if one.applied:
-            executor.online(Roll(cluster))
+            executor.online(OperationContext(cluster))
         gone, left = dropping.finish(cluster.topology, Patroni(cluster).require_leader(), one)
         lines = [f"« {name} » n'existe plus."]
         lines += [f"Rôles supprimés : {', '.join(gone)}."] if gone else []
@@ -315,7 +315,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         console.print(plain("\n".join(lines)), soft_wrap=True)
 
 
-def _described(one: dropping.Doomed) -> str:
+def _described(one: dropping.DropPlan) -> str:
     from citadelle.clients.jobs import MEBI
 
     if one.size is None:

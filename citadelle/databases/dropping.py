@@ -54,7 +54,7 @@ AND NOT EXISTS (SELECT FROM pg_shdepend s WHERE refobjid = r.oid AND NOT EXISTS 
 
 
 @dataclass(frozen=True)
-class Doomed:
+class DropPlan:
     """A database before it is dropped.
 
     No ``size`` when it is not there; ``applied`` while the cluster's files may still name it;
@@ -71,7 +71,7 @@ class Doomed:
     begun: bool
 
 
-def look(topology: Topology, leader: str, name: str) -> Doomed:
+def look(topology: Topology, leader: str, name: str) -> DropPlan:
     """Return what would go; CitadelleError when there is nothing, or something holds it."""
     s, found = topology.settings, declared.look(topology, leader)
     first, _, second = run_sql(topology, leader, LOOK.format(name=literal(name))).partition("\n")
@@ -87,10 +87,12 @@ def look(topology: Topology, leader: str, name: str) -> Doomed:
     known = {*filter(None, owners)}
     # The former state of a database has the profiles of another name.
     holders = {*there["holders"], *map(Database(name).holder, SHARED)}
-    return Doomed(name, there["size"], there["sessions"], own, known, holders, applied, bool(noted))
+    return DropPlan(
+        name, there["size"], there["sessions"], own, known, holders, applied, bool(noted)
+    )
 
 
-def roles_of(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], list[str]]:
+def roles_of(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], list[str]]:
     """Return its roles, and those that go with it; ``topology`` no longer declares it."""
     catalog = topology.settings.catalog
     serving = {role.name for role in catalog.roles}
@@ -117,14 +119,14 @@ def without_access(groups: Mapping[str, Collection[str]]) -> list[str]:
     return sorted(going)
 
 
-def begin(topology: Topology, leader: str, one: Doomed) -> None:
+def begin(topology: Topology, leader: str, one: DropPlan) -> None:
     """Note what :func:`finish` will need, should this command be killed."""
     rows = ", ".join(f"({literal(one.name)}, {literal(owner)})" for owner in ("", *one.owners))
     sql = f"{NOTED}INSERT INTO citadelle.dropping VALUES {rows} ON CONFLICT DO NOTHING;"  # noqa: S608  # literals
     run_sql(topology, leader, sql)
 
 
-def finish(topology: Topology, leader: str, one: Doomed) -> tuple[list[str], list[str]]:
+def finish(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], list[str]]:
     """Drop a database that is no longer declared; return the roles that went, and those left."""
     before = declared.look(topology, leader).roles.keys()
     for slot in one.slots:

@@ -7,7 +7,7 @@ from ipaddress import IPv4Address
 
 from citadelle.model.network import client_tls, directory, dns_names, nat, pools, vip
 from citadelle.model.network.flows import FLOWS
-from citadelle.model.network.listeners import DOORS, Door
+from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology
@@ -116,11 +116,13 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
     kind = kind_of(container.node)
     sources = {"client", *map(kind_of, topology.nodes)}
     served = {flow.port for flow in FLOWS if flow.target == kind and flow.source in sources}
-    doors = [door for door in DOORS if door.kind == kind and door.port in served]
+    listeners = [
+        listener for listener in LISTENERS if listener.kind == kind and listener.port in served
+    ]
     return {
-        "doors": [_entrance(topology, door, container.node) for door in doors],
+        "listeners": [_entrance(topology, listener, container.node) for listener in listeners],
         "nat": nat.links(topology, container.node),
-        "machine": topology.gateway_address(doors[0].network),
+        "machine": topology.gateway_address(listeners[0].network),
         "share": OPERATOR_SHARE,
         "ldap_waiting": directory.waiting(topology) if kind == "pg" else 0,
         "relay": topology.address("import", "pg"),
@@ -128,22 +130,24 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
     }
 
 
-def _entrance(topology: Topology, door: Door, own: str) -> dict[str, object]:
+def _entrance(topology: Topology, listener: Listener, own: str) -> dict[str, object]:
     """Return which other nodes the flow table sends to a pod's door, and what each gets there."""
-    sources = {flow.source for flow in FLOWS if (flow.target, flow.port) == (door.kind, door.port)}
+    sources = {
+        flow.source for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)
+    }
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
-    each, others = BOUNDS[door.name]
+    each, others = BOUNDS[listener.name]
     if each:
         # What four nodes may take together is shared when there are more.
         each = 4 * each // max(4, len(nodes))
     return {
-        "name": door.name,
-        "port": getattr(topology.settings, door.port.lower()),
+        "name": listener.name,
+        "port": getattr(topology.settings, listener.port.lower()),
         "nodes": nodes,
-        "addresses": list(dict.fromkeys(topology.seen(n, door.network, own) for n in nodes)),
+        "addresses": list(dict.fromkeys(topology.seen(n, listener.network, own) for n in nodes)),
         "each": each or topology.settings.tunnel_connections,
         "others": others,
-        "browser": BROWSER_SHARE if door.service else None,
+        "browser": BROWSER_SHARE if listener.service else None,
     }
 
 
@@ -216,7 +220,7 @@ def _nothing(_topology: Topology, _container: Container) -> dict[str, object]:
 
 def _backup(topology: Topology, container: Container) -> dict[str, object]:
     """Return where pgBackRest listens, to whom, and where it finds the data: the nearest first."""
-    clients = [name for d in DOORS if d.guard is container.role for name in d.served(topology)]
+    clients = [name for d in LISTENERS if d.guard is container.role for name in d.served(topology)]
     near = topology.datacenter(container.node)
     return {
         "address": topology.address(container.node, "pg"),
@@ -251,7 +255,7 @@ JOBS = {
 def _watch(topology: Topology, container: Container) -> dict[str, object]:
     """Return what Prometheus asks, and of whom."""
     jobs = [
-        (name, getattr(topology.settings, port), plane, seconds, topology.places.of(kind))
+        (name, getattr(topology.settings, port), plane, seconds, topology.inventory.of(kind))
         for kind, rows in JOBS.items()
         for name, port, plane, seconds in rows
     ]

@@ -24,7 +24,7 @@ from citadelle.model.network import directory
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 from citadelle.model.topology.roles import Container, Role, reader
 from citadelle.pki.site import folder
 
@@ -154,7 +154,7 @@ def startup_digest(role: Role, content: Mapping[str, bytes]) -> str:
 
 def digests(cluster: Cluster) -> dict[str, str]:
     """Return that of each reader, by container name."""
-    return {c.name: startup_digest(c.role, files(cluster, c)) for c in cluster.topology.readers}
+    return {c.name: startup_digest(c.role, files(cluster, c)) for c in cluster.topology.consumers}
 
 
 def tar(
@@ -188,7 +188,7 @@ def _member(path: str, owner: int, kind: bytes, mode: int) -> tarfile.TarInfo:
 def volumes(topology: Topology) -> tuple[str, ...]:
     """Return the cluster's volumes, without its name: delivered files, data, logs."""
     return (
-        *(f"conf-{container.name}" for container in topology.readers),
+        *(f"conf-{container.name}" for container in topology.consumers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
         *(f"log-{node}" for node in topology.pg),
         *(name for name in devices(topology) if name.startswith(("wal", "gauge"))),
@@ -200,7 +200,7 @@ def volumes(topology: Topology) -> tuple[str, ...]:
     )
 
 
-def volume(topology: Topology, name: str) -> Located:
+def volume(topology: Topology, name: str) -> LocatedName:
     """Return the engine's name of one of them, where its node is."""
     return topology.there(f"{topology.settings.cluster_name}_{name}", name.partition("-")[2])
 
@@ -236,7 +236,7 @@ def deliver(
         own = [c for c in readers if cluster.topology.machine(c.node) == machine]
         mounts = [Volume(f"{cluster.name}_conf-{c.name}", f"/volumes/{c.name}") for c in own]
         writer = Confined(
-            Located(image, machine), user=0, rights=WRITE_ANY, mounts=[Tmpfs("/new"), *mounts]
+            LocatedName(image, machine), user=0, rights=WRITE_ANY, mounts=[Tmpfs("/new"), *mounts]
         )
         partly = ("sh", "partly") if only else ()
         return writer.run("sh", "-c", SCRIPT, *partly, stdin=tar(cluster, own, only)).split()
@@ -252,20 +252,20 @@ def listing(
     # Any image will do, and one in use is surely there.
     tools = {
         topology.container(name).machine: found[name].image_id
-        for name in topology.holders
+        for name in topology.pause_containers
         if name in found
     }
 
     def read(machine: Machine) -> list[str]:
         known = owned(cluster, "volume", [machine])
-        own = [c.name for c in topology.readers if topology.machine(c.node) == machine]
+        own = [c.name for c in topology.consumers if topology.machine(c.node) == machine]
         volumes_ = {name: f"{cluster.name}_conf-{name}" for name in own if name in (only or own)}
         mounts = [
             Volume(v, f"/volumes/{name}", read_only=True)
             for name, v in volumes_.items()
             if v in known
         ]
-        image = Located(tools[machine], machine)
+        image = LocatedName(tools[machine], machine)
         reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
         return reader_.run("sh", "-c", LISTING).splitlines() if mounts else []
 

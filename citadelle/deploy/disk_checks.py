@@ -44,7 +44,7 @@ class Move:
 
 def movable(cluster: Cluster, machine: Machine) -> list[str]:
     """Return the volumes of a machine that may have a disk, each node's data first."""
-    nodes = (node for node in cluster.topology.places.nodes if node.machine == machine.name)
+    nodes = (node for node in cluster.topology.inventory.nodes if node.machine == machine.name)
     return [
         f"{part}-{node.name}"
         for node in nodes
@@ -141,7 +141,7 @@ def _obstacles(
 
 def unfit(cluster: Cluster, volume: str, path: str, seen: Survey, *, own: bool = False) -> str:
     """Return why a path cannot receive a volume; with ``own``, it may have it already."""
-    node = cluster.topology.places.node(node_of(volume))
+    node = cluster.topology.inventory.node(node_of(volume))
     if not seen.mounted:
         text = "aucun disque n'y est monté ; il faut le point de montage lui-même (« findmnt »)"
     elif seen.others:

@@ -35,26 +35,27 @@ class Fitness:
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     """Look at every machine, then at the ways between those that answer."""
-    doors = entrances(cluster.topology)
+    listeners = entrances(cluster.topology)
     with steps.step("Chaque machine : SSH, moteur, horloge, place, ports"):
-        found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, doors))
+        found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, listeners))
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
-        closed = _closed(found, doors)
+        closed = _closed(found, listeners)
         answering = [machine for machine, one in found.items() if one.seen]
         lost = engine.each(answering, lambda one: reach.oversized(one, answering))
     for machine, (problems, tried) in lost.items():
         found[machine].problems += problems
         found[machine].mtu_tried = tried
-    for source, door in closed:
-        found[door.machine].problems.append(
-            f"{source.name} n'atteint pas le port {door.port} ({door.target}) : laissez entrer "
+    for source, listener in closed:
+        found[listener.machine].problems.append(
+            f"{source.name} n'atteint pas le port {listener.port} ({listener.target}) : "
+            "laissez entrer "
             f"{source.address} (« invoke flows »), et passer les ponts de Docker dans la chaîne "
             "forward (docs/serveurs.md)"
         )
     return found
 
 
-def _closed(found: dict[Machine, Fitness], doors: Iterable[Entrance]) -> list[Closed]:
+def _closed(found: dict[Machine, Fitness], listeners: Iterable[Entrance]) -> list[Closed]:
     """Try what can be tried: from machines that answer, to those whose engine works."""
     free = {
         machine: one.free
@@ -63,14 +64,16 @@ def _closed(found: dict[Machine, Fitness], doors: Iterable[Entrance]) -> list[Cl
         if not [*survey.blocking(seen), *hardening.broken(seen.facts)]
     }
     ways = [
-        replace(door, sources=tuple(source for source in door.sources if found[source].seen))
-        for door in doors
-        if door.machine in free and door.port not in found[door.machine].taken
+        replace(
+            listener, sources=tuple(source for source in listener.sources if found[source].seen)
+        )
+        for listener in listeners
+        if listener.machine in free and listener.port not in found[listener.machine].taken
     ]
     return reach.closed([way for way in ways if way.sources], free)
 
 
-def _judged(cluster: Cluster, machine: Machine, doors: list[Entrance]) -> Fitness:
+def _judged(cluster: Cluster, machine: Machine, listeners: list[Entrance]) -> Fitness:
     try:
         seen = survey.look(machine)
     except UnreachableError as error:
@@ -80,7 +83,7 @@ def _judged(cluster: Cluster, machine: Machine, doors: list[Entrance]) -> Fitnes
         fitness.problems += preflight.foreign_objects(cluster, machine)
         if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
             return fitness  # what it needs, it has
-    wanted = {door.port for door in doors if door.machine == machine}
+    wanted = {listener.port for listener in listeners if listener.machine == machine}
     fitness.problems += survey.room(seen, wanted)
     if machine.address in seen.facts.get("address", []):
         fitness.free, fitness.taken = wanted - seen.ports, wanted & seen.ports

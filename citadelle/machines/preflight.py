@@ -127,7 +127,7 @@ def _moved(cluster: Cluster) -> Iterator[str]:
         node, there = volume.removeprefix(start), engine.where(volume)
         if node in cluster.topology.nodes and there != cluster.topology.machine(node):
             yield refusal(
-                cluster.topology.places.node(node).line,
+                cluster.topology.inventory.node(node).line,
                 f"{node} a ses données sur {there.name} : remettez-l'y ; si {there.name} ne sert "
                 "plus, arrêtez-la et retirez-la du fichier",
             )

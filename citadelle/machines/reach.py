@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 from citadelle.clients import engine, ssh
 from citadelle.clients.confined import Bind, Confined
 from citadelle.model.network.firewall import Entrance
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 IMAGE = "citadelle-ports"
 # It holds only links into /usr, which is the machine's own: nothing to fetch, nothing to send.
@@ -86,7 +86,7 @@ def _try(source: Machine, entrances: Sequence[Entrance]) -> list[Entrance]:
 @contextmanager
 def _published(machine: Machine, ports: Iterable[int]) -> Iterator[None]:
     """Have a container publish ports of a machine, and do nothing."""
-    image = Located(IMAGE, machine)
+    image = LocatedName(IMAGE, machine)
     published = [f"{machine.address}:{port}:{port}" for port in ports]
     idle = Confined(
         image, "bridge", 65534, mounts=[Bind("/usr", "/usr", read_only=True)], ports=published

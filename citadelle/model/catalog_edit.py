@@ -134,7 +134,7 @@ def _end(node: Node) -> int:
 
 def _with(cluster: Cluster, declared: Catalog) -> Cluster:
     settings = replace(cluster.settings, declared=declared)
-    return replace(cluster, topology=described(settings, cluster.topology.places))
+    return replace(cluster, topology=described(settings, cluster.topology.inventory))
 
 
 def _write(cluster: Cluster, content: str) -> None:

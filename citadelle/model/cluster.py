@@ -12,11 +12,11 @@ from citadelle.model.catalog import catalog_file
 from citadelle.model.env import env_file
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.topology.inventory import Places
+from citadelle.model.topology.inventory import Inventory
 from citadelle.model.validation import catalog_rules, inventory_rules
 
 
-def described(settings: Settings, places: Places) -> Topology:
+def described(settings: Settings, places: Inventory) -> Topology:
     """Return what the files say together; CitadelleError with each contradiction, one a line."""
     topology = Topology(settings, places)
     if problems := [*inventory_rules.refused(topology), *catalog_rules.refused(topology)]:
@@ -43,7 +43,7 @@ class Cluster:
         """Return the cluster of a home, as its files describe it now."""
         settings = env_file.load(home.env_file)
         settings = dataclasses.replace(settings, declared=catalog_file.load(home.databases))
-        return cls(described(settings, env.load_places(home)), home)
+        return cls(described(settings, env.load_inventory(home)), home)
 
     @property
     def settings(self) -> Settings:

@@ -122,11 +122,11 @@ def log_line(line: str) -> str:
 def rendered(cluster: Cluster, node: str, file: str) -> str:
     """Return the rendered files of one container or all, secrets as ``<NAME>``."""
     masked = dataclasses.replace(cluster.topology, settings=cluster.settings.masked())
-    known = [reader.name for reader in cluster.topology.readers]
+    known = [reader.name for reader in cluster.topology.consumers]
     if node and node not in known:
         raise CitadelleError(f"Conteneur inconnu : {node} (connus : {', '.join(known)}).")
     blocks = []
-    for reader in cluster.topology.readers:
+    for reader in cluster.topology.consumers:
         if node in ("", reader.name):
             for path, text in render.files(masked, reader, pki.fingerprint(cluster.home)).items():
                 if file in ("", path):
@@ -200,8 +200,10 @@ def _succession(status: Status) -> str:
     s = status.topology.settings
     if any(member.alarm for member in status.etcd):
         return "Aucune bascule tant qu'etcd n'écrit pas."
-    if status.heirs:
-        return f"Surveille le primaire, prêt à lui succéder : {', '.join(status.heirs)}."
+    if status.failover_candidates:
+        return (
+            f"Surveille le primaire, prêt à lui succéder : {', '.join(status.failover_candidates)}."
+        )
     why = "" if s.succession_seconds else " (SUCCESSION_SECONDS=0)"
     return f"Personne ne surveille le primaire{why} : muet, il coûterait {s.patroni_ttl} s."
 

@@ -92,7 +92,7 @@ class Status:
         )
 
     @property
-    def heirs(self) -> list[str]:
+    def failover_candidates(self) -> list[str]:
         """Who would succeed the primary within seconds, should it fall silent."""
         if any(member.alarm for member in self.etcd):
             return []
@@ -196,7 +196,7 @@ class Status:
             "packages_as_of": str(self.packages) if self.packages else None,
             "succession": {
                 "seconds": self.topology.settings.succession_seconds,
-                "heirs": self.heirs,
+                "heirs": self.failover_candidates,
             },
             "backups": repository.as_json(self.saved),
             "problems": self.problems(),

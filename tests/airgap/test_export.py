@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from citadelle.airgap import archives, export, manifest, parts, source
-from citadelle.airgap.parts import Making
+from citadelle.airgap.parts import BundleBuild
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
@@ -162,7 +162,7 @@ def test_interrupted_export_leaves_the_last_bundle(
     folder = project.export().folder
     first = content(folder)
 
-    def interrupted(_making: Making) -> None:
+    def interrupted(_making: BundleBuild) -> None:
         raise error
 
     with monkeypatch.context() as patch:

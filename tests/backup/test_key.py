@@ -22,7 +22,7 @@ from citadelle.recovery.restore.copies import Request
 def locked(arena: Cluster) -> Iterator[Cluster]:
     """The cluster while backups are read and written with another key; WAL still arrives."""
     topology = arena.topology
-    readers = [reader for reader in topology.readers if reader.role in (Role.JOBS, Role.COPY)]
+    readers = [reader for reader in topology.consumers if reader.role in (Role.JOBS, Role.COPY)]
     image = images.name(topology, "pod")
     other = arena.with_settings(backup_key=Secret("une-autre-que-celle-qui-a-chiffre"))
     delivery.deliver(other, image, readers)

@@ -3,7 +3,7 @@
 import pytest
 
 from citadelle.lab.faults import report, run
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.load import mixed_databases
 from citadelle.model.cluster import Cluster
 from tests.arena import raised
@@ -28,7 +28,9 @@ def under_load(mixed):
     """Play a fault under the mixed workload; ``failures()`` of its outcome is the verdict."""
 
     def play(fault):
-        outcome = run.once(fault, Field(mixed.cluster), run.instruments(mixed.cluster, mixed))
+        outcome = run.once(
+            fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
+        )
         report.show([outcome])
         return outcome
 

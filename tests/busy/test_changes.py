@@ -18,7 +18,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.faults import run
 from citadelle.lab.faults.catalogue import named
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.model.cluster import Cluster
 from tests.busy._operations import COMMAND_SECONDS, shown, starts, succeed
 from tests.operator import change_env, invoke, started
@@ -151,7 +151,7 @@ def test_renewed_certificates_outlive_the_old_ones(cluster):
 
     # New connections everywhere: etcd's peers, the watcher, replication, rewind, archives.
     engine.cli.docker("restart", cluster.topology.container("etcd1"))
-    outcome = run.once(*named("pod-tue"), Field(cluster), run.instruments(cluster))
+    outcome = run.once(*named("pod-tue"), FaultContext(cluster), run.instruments(cluster))
     assert outcome.failures() == []
     succeed(cluster, "backup", "switchover")
 

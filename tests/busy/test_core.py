@@ -13,7 +13,7 @@ from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import drills, run
 from citadelle.lab.faults.catalogue import named
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from tests.busy._operations import felt, operation, shown, starts, succeed
@@ -104,7 +104,7 @@ def test_point_in_time_restore(mixed):
 def test_site_lost_then_back(mixed):
     """`dr.promote` loses no more than it announced; `dr.failback` loses nothing."""
     cluster = Cluster.load(mixed.cluster.home)
-    outcome = run.once(drills.SITE, Field(cluster), run.instruments(cluster))
+    outcome = run.once(drills.SITE, FaultContext(cluster), run.instruments(cluster))
 
     assert (outcome.failures(), outcome.noise()) == ([], [])
     assert not cluster.topology.is_remote(Patroni(cluster).require_leader())

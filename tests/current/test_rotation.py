@@ -11,7 +11,7 @@ import pytest
 
 from citadelle import pki
 from citadelle.apply import rotation
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
 from citadelle.clients import etcd_users
@@ -69,15 +69,15 @@ def rotated(arena: Cluster) -> Rotated:
             with pytest.MonkeyPatch.context() as cut:
                 cut.setattr(module, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):
-                    rotation.passwords(arena, Roll(arena))
-        rotation.everything(arena, Roll(arena))
+                    rotation.passwords(arena, OperationContext(arena))
+        rotation.everything(arena, OperationContext(arena))
     writers, readers = (load.result for load in seen)
     return Rotated(start, secrets, authorities, identity, writers, readers)
 
 
 def test_clients_saw_nothing(rotated: Rotated) -> None:
     """No error through the poolers, nothing lost."""
-    assert (rotated.writers.errors, rotated.readers.errors) == ((), ())
+    assert (rotated.writers.errors, rotated.consumers.errors) == ((), ())
     assert (rotated.writers.verdict.lost, rotated.writers.verdict.phantom) == (0, 0)
 
 

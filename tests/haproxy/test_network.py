@@ -48,8 +48,8 @@ def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str)
 
     It reaches PostgreSQL's own port too: pg_hba.conf, not the network, decides there.
     """
-    found = network.reached(topology, balancer, network.doors(topology, "etcd", "pg"))
-    assert found == network.doors(topology, "pg")
+    found = network.reached(topology, balancer, network.listeners(topology, "etcd", "pg"))
+    assert found == network.listeners(topology, "pg")
 
 
 @pytest.mark.parametrize("pod", PG)

@@ -11,7 +11,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine, tunnel
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from tests import operator
 from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, Server
@@ -61,9 +61,9 @@ def test_sound(lab: Laboratory, cluster: Cluster) -> None:
 
 
 @pytest.fixture
-def foreign(cluster: Cluster) -> Iterator[Located]:
+def foreign(cluster: Cluster) -> Iterator[LocatedName]:
     """A volume of another cluster of this name."""
-    volume = Located(f"{cluster.name}_data-pg2", cluster.topology.machine("pg2"))
+    volume = LocatedName(f"{cluster.name}_data-pg2", cluster.topology.machine("pg2"))
     labels = {"cluster": cluster.name, "ca": "autre"}
     marks = [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
     engine.cli.docker("volume", "create", *marks, volume)
@@ -80,7 +80,7 @@ def restarted(lab: Laboratory) -> Iterator[None]:
         tunnel.close(lab.machine(name))
 
 
-def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: Located) -> None:
+def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: LocatedName) -> None:
     """All told at once, each on its machine."""
     settings = cluster.settings
     lab.hosts["srv1"].run("sh", "-c", LATE)

@@ -20,7 +20,7 @@ from citadelle.clients.confined import owned
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.wire.canaries import PROXY_V2, Needles
+from citadelle.lab.wire.canaries import PROXY_V2, Canaries
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import flows
 from citadelle.recovery.restore import in_place
@@ -131,7 +131,9 @@ def test_only_encrypted_flows_of_the_table(
         with socket.create_connection((str(lab.hosts["srv1"].address), SSH_PORT)) as witness:
             assert witness.recv(4) == b"SSH-"
     data, seen = path.read_bytes(), _wire.streams(path, ports)
-    needles = Needles({name: s.reveal().encode() for name, s in cluster.settings.secrets().items()})
+    needles = Canaries(
+        {name: s.reveal().encode() for name, s in cluster.settings.secrets().items()}
+    )
 
     assert b"SSH-2.0" in data  # the capture sees what is in clear
     assert {s.ends.server_port for s in seen} - ports == set()

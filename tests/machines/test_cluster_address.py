@@ -214,7 +214,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
     primary(served, "pg1")
     etcd_leader.lead(served, "etcd2")
     wait_until(
-        lambda: None if status.observe(served).heirs else "personne ne surveille pg1",
+        lambda: None if status.observe(served).failover_candidates else "personne ne surveille pg1",
         "Un successeur",
         BACK_SECONDS,
     )

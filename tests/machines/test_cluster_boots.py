@@ -11,7 +11,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import report, run
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.lab.load import mixed_databases
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
@@ -31,7 +31,9 @@ def under_load(cluster):
 
         def play(name, work):
             fault = operation(name, lambda _: work(), deadline_seconds=REBUILD_SECONDS)
-            outcome = run.once(fault, Field(mixed.cluster), run.instruments(mixed.cluster, mixed))
+            outcome = run.once(
+                fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
+            )
             report.show([outcome])
             assert outcome.failures() == []
             return outcome

@@ -71,7 +71,9 @@ def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
     primary(cluster, "pg2")
     etcd_leader.lead(cluster, "etcd1")
     wait_until(
-        lambda: None if status.observe(cluster).heirs else "personne ne surveille pg2",
+        lambda: (
+            None if status.observe(cluster).failover_candidates else "personne ne surveille pg2"
+        ),
         "Un successeur",
         BACK_SECONDS,
     )

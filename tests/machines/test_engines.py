@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, operator_lock, ssh, tunnel
 from citadelle.machines import survey
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 from tests.machines._laboratory import Laboratory
 
 # More at a time than sshd lets anybody begin (MaxStartups 10) or have (MaxSessions 4).
@@ -24,7 +24,7 @@ NOTICED_SECONDS = 25
 @pytest.fixture
 def volumes(machines: list[Machine]) -> list[str]:
     """One on each machine, named after it; the last machine's first."""
-    placed = [Located(f"essai-{machine.name}", machine) for machine in reversed(machines)]
+    placed = [LocatedName(f"essai-{machine.name}", machine) for machine in reversed(machines)]
     for volume in placed:
         engine.cli.docker("volume", "create", "--label=fr.citadelle.essai=1", volume)
     return list(placed)
@@ -48,7 +48,7 @@ def test_all_at_once(machines: list[Machine], volumes: list[str]) -> None:
 
 def test_one_connection(lab: Laboratory, machines: list[Machine]) -> None:
     """However much is asked at the same time."""
-    pending = [Located(f"absent-{number}", machines[0]) for number in range(AT_ONCE)]
+    pending = [LocatedName(f"absent-{number}", machines[0]) for number in range(AT_ONCE)]
 
     def ask(name: str) -> str:
         return engine.cli.docker("volume", "ls", f"--filter=name={name}", on=machines[0])

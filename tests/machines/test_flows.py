@@ -15,12 +15,12 @@ PORT = 12379
 def test_firewalld(lab: Laboratory, machines: list[Machine]) -> None:
     """Who is not named is dropped."""
     target, friend, stranger = machines[:3]
-    door = Entrance(target, PORT, "etcd1", (friend, stranger), "mTLS")
-    assert reach.closed([door], {target: {PORT}}) == []
+    listener = Entrance(target, PORT, "etcd1", (friend, stranger), "mTLS")
+    assert reach.closed([listener], {target: {PORT}}) == []
 
     host = lab.hosts[target.name]
-    host.sh(matrix.firewalld([dataclasses.replace(door, sources=(friend,))]))
+    host.sh(matrix.firewalld([dataclasses.replace(listener, sources=(friend,))]))
     try:
-        assert reach.closed([door], {target: {PORT}}) == [(stranger, door)]
+        assert reach.closed([listener], {target: {PORT}}) == [(stranger, listener)]
     finally:
         host.sh("rm /etc/firewalld/direct.xml; firewall-cmd --reload")

@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import shipping
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 NAME = "citadelle-essai/image:1"
 
@@ -23,7 +23,7 @@ def image(machines: list[Machine]) -> Iterator[str]:
     make("une")
     yield NAME
     engine.cli.docker("image", "rm", NAME)
-    engine.cli.docker("image", "rm", *(Located(NAME, machine) for machine in machines[:2]))
+    engine.cli.docker("image", "rm", *(LocatedName(NAME, machine) for machine in machines[:2]))
 
 
 def make(label: str) -> None:
@@ -45,11 +45,11 @@ def test_sent_once(machines: list[Machine], image: str, tmp_path: Path) -> None:
     assert sent() == ["Images pour srv1, srv2", "Envoi à srv1, srv2"]
     assert sent() == []
 
-    engine.cli.docker("image", "rm", Located(image, machines[0]))
+    engine.cli.docker("image", "rm", LocatedName(image, machines[0]))
     assert sent() == ["Images pour srv1", "Envoi à srv1"]
 
     make("autre")
     assert sent() == ["Images pour srv1, srv2", "Envoi à srv1, srv2"]
     for machine in machines[:2]:
-        (found,) = engine.api.inspect("image", Located(image, machine))
+        (found,) = engine.api.inspect("image", LocatedName(image, machine))
         assert found["Config"]["Labels"] == {"essai": "autre"}

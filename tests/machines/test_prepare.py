@@ -8,7 +8,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, sudo, tunnel
 from citadelle.machines import prepare, survey
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from tests.machines._cluster import reinstall
 from tests.machines._server import ACCOUNT, PASSWORD
 
@@ -71,7 +71,7 @@ def test_other_engine_only_without_data(lab, machines):
     machine = machines[-1]
     lab.hosts[machine.name].cut_power()  # it may have replaced another by now
     reinstall(lab, machine.name)
-    volume = Located("essai_data-pg9", machine)
+    volume = LocatedName("essai_data-pg9", machine)
     for name in ("Podman", "Docker"):
         asked = replace(machine, engine=name.lower())
         roots = sudo.obtain([asked], lambda _: PASSWORD)

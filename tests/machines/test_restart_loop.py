@@ -9,7 +9,7 @@ import yaml
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.engine import compose
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 
 PROJECT = "citadelle-boucle"
 IMAGE = f"{PROJECT}/sh:1"
@@ -34,12 +34,12 @@ def machine(request, lab):
     engine.cli.docker("import", "-", IMAGE, stdin=shell(lab.system), on=found)
     yield found
     engine.containers.remove(*(container(name, found) for name in (*STOPPED, CONTROL, "net")))
-    engine.images.remove(Located(IMAGE, found))
+    engine.images.remove(LocatedName(IMAGE, found))
 
 
 def container(service, machine):
     """Return its name."""
-    return Located(f"{PROJECT}-{service}", machine)
+    return LocatedName(f"{PROJECT}-{service}", machine)
 
 
 def started(machine, *services):
@@ -71,7 +71,7 @@ def project(machine, tmp_path):
     (tmp_path / "compose.yaml").write_text(yaml.safe_dump(model))
     (tmp_path / "compose.env").touch()
     found = compose.Project(tmp_path / "compose.env", lambda _: tmp_path / "compose.yaml")
-    found.up(*(Located(name, machine) for name in services))
+    found.up(*(LocatedName(name, machine) for name in services))
     await_restart(machine, CONTROL)
     return found
 
@@ -80,7 +80,7 @@ def project(machine, tmp_path):
 def test_stays_down(machine, project, by_compose):
     """While the one that nobody stopped restarts twice; started again, it restarts as before."""
     if by_compose:
-        project.stop(*(Located(name, machine) for name in STOPPED))
+        project.stop(*(LocatedName(name, machine) for name in STOPPED))
     else:
         engine.containers.stop(*(container(name, machine) for name in STOPPED))
     at_stop = started(machine, *STOPPED)

@@ -13,7 +13,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.load.result import Result
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
@@ -32,7 +32,7 @@ class Sites:
 
     def __init__(self, arena: Cluster) -> None:
         self.arena = arena
-        self.field = Field(arena)
+        self.field = FaultContext(arena)
         self.patroni = Patroni(arena)
         [self.remote] = [node for node in PG if arena.topology.is_remote(node)]
 

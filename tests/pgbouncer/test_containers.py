@@ -69,5 +69,5 @@ def test_reaches_the_applications_doors_alone(topology: Topology, pooler: str) -
     rows += [(node, "front", s.haproxy_admin_port) for node in HAPROXY]
     rows += [(node, "front", s.pgbouncer_port) for node in PGBOUNCER]
     wanted = {(str(topology.address(node, net)), port) for node, net, port in rows}
-    everything = network.doors(topology, "etcd", "pg") | network.entrances(topology)
+    everything = network.listeners(topology, "etcd", "pg") | network.entrances(topology)
     assert network.reached(topology, pooler, everything) == wanted

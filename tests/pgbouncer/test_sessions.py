@@ -68,7 +68,7 @@ def refusable(client: psycopg.Connection[Any]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def heir(
+def candidate(
     enter: Connect, service: str, topology: Topology, pid: int
 ) -> Iterator[psycopg.Connection[Any]]:
     """Yield the client that PostgreSQL's process serves now; others hold theirs meanwhile."""
@@ -92,7 +92,7 @@ def test_next_client_inherits_nothing(
         client.execute("BEGIN")
         pid = one(client, PID)
         client.execute(f"{act}; COMMIT".encode())
-    with heir(enter, service, topology, pid) as other:
+    with candidate(enter, service, topology, pid) as other:
         assert one(other, TRACES[act]) is False
 
 
@@ -112,7 +112,7 @@ def test_failed_copy_gives_its_connection_back(enter: Connect, topology: Topolog
         try:
             with pytest.raises(psycopg.DataError), client.cursor() as cursor:
                 _import(cursor, table)
-            with heir(enter, "pooled", topology, one(client, PID)):
+            with candidate(enter, "pooled", topology, one(client, PID)):
                 pass
         finally:
             client.execute(f"DROP TABLE {table}".encode())

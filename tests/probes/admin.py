@@ -7,7 +7,7 @@ import httpx
 from citadelle.model.cluster import Cluster
 from tests.probes import https, tls
 
-DOOR = tls.named("admin")
+LISTENER = tls.named("admin")
 
 
 def ask(
@@ -21,7 +21,7 @@ def ask(
     """Send one request to the page, at its published port."""
     point, context = (
         cluster.topology.endpoint(page, balancer),
-        tls.context(cluster.home, DOOR.server_plane),
+        tls.context(cluster.home, LISTENER.server_plane),
     )
     return https.request(
         context, method, point.host, point.port, "/", server_name=balancer, auth=auth

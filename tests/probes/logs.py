@@ -35,7 +35,7 @@ def wait(topology: Topology, containers: Iterable[str], start: datetime, *needle
 
     def missing() -> str | None:
         lines = (line for name in names for line in since(topology, name, start))
-        found.extend(line for line in lines if all(needle in line for needle in needles))
+        found.extend(line for line in lines if all(canary in line for canary in needles))
         return None if found else f"pas de ligne avec {needles}"
 
     wait_until(missing, f"Journal de {', '.join(names)}", SECONDS)

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.deploy import images
-from citadelle.model.network.listeners import DOORS
+from citadelle.model.network.listeners import LISTENERS
 from citadelle.model.topology import Topology
 from tests.laboratory import HAPROXY, PGBOUNCER
 from tests.probes.kernel import Place
@@ -43,10 +43,10 @@ def reached(topology: Topology, container: str, places: Iterable[Place]) -> set[
     return {(address, int(port)) for address, port in (line.split(":") for line in lines)}
 
 
-def doors(topology: Topology, *kinds: str) -> set[Place]:
+def listeners(topology: Topology, *kinds: str) -> set[Place]:
     """Return every door of some kinds of nodes: ``etcd``, ``pg``, ``haproxy``, ``pgbouncer``."""
-    chosen = [door for door in DOORS if door.kind in kinds]
-    return {(place.host, place.port) for door in chosen for place in door.places(topology)}
+    chosen = [listener for listener in LISTENERS if listener.kind in kinds]
+    return {(place.host, place.port) for listener in chosen for place in listener.places(topology)}
 
 
 def entrances(topology: Topology) -> set[Place]:

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from citadelle.base.workspace import Home
 from citadelle.clients import https
-from citadelle.model.network.listeners import DOORS, Door, Place, Protocol
+from citadelle.model.network.listeners import LISTENERS, Listener, Place, Protocol
 from tests.probes import postgres
 
 T = TypeVar("T")
@@ -25,9 +25,9 @@ ANSWER_SECONDS = 4.0
 SILENCE_SECONDS = 2.0
 
 
-def named(name: str) -> Door:
+def named(name: str) -> Listener:
     """Return a door of the table."""
-    (found,) = [door for door in DOORS if door.name == name]
+    (found,) = [listener for listener in LISTENERS if listener.name == name]
     return found
 
 
@@ -67,27 +67,27 @@ def answer(
 
 
 @contextlib.contextmanager
-def reached(door: Door, place: Place) -> Iterator[socket.socket]:
+def reached(listener: Listener, place: Place) -> Iterator[socket.socket]:
     """Connect, up to where TLS begins."""
     with socket.create_connection((place.host, place.port), ANSWER_SECONDS) as raw:
-        if door.protocol is Protocol.POSTGRES:
+        if listener.protocol is Protocol.POSTGRES:
             raw.sendall(postgres.SSL_REQUEST)
-            assert raw.recv(1) == b"S", f"{door.name} ({place.node}) ne propose pas TLS"
+            assert raw.recv(1) == b"S", f"{listener.name} ({place.node}) ne propose pas TLS"
         yield raw
 
 
 @contextlib.contextmanager
-def inside(tls: ssl.SSLContext, door: Door, place: Place) -> Iterator[ssl.SSLSocket]:
+def inside(tls: ssl.SSLContext, listener: Listener, place: Place) -> Iterator[ssl.SSLSocket]:
     """Do the client's part of the handshake, the node's own name verified."""
     with (
-        reached(door, place) as raw,
+        reached(listener, place) as raw,
         tls.wrap_socket(raw, server_hostname=place.node) as connection,
     ):
         yield connection
 
 
 def judgement(
-    tls: ssl.SSLContext, door: Door, place: Place, seconds: float = ANSWER_SECONDS
+    tls: ssl.SSLContext, listener: Listener, place: Place, seconds: float = ANSWER_SECONDS
 ) -> str:
     """Return the alert that answers the client's certificate (RFC 8446, 6.2), "" when none comes.
 
@@ -96,7 +96,7 @@ def judgement(
     into a mere reset. Any other failure than a server's alert is raised.
     """
     try:
-        with inside(tls, door, place) as connection:
+        with inside(tls, listener, place) as connection:
             connection.settimeout(seconds)
             with contextlib.suppress(TimeoutError):
                 connection.recv(1)
@@ -108,9 +108,9 @@ def judgement(
     return ""
 
 
-def passes(tls: ssl.SSLContext, door: Door, place: Place) -> bool:
+def passes(tls: ssl.SSLContext, listener: Listener, place: Place) -> bool:
     """Tell whether a certificate is taken: no alert in the time in which a refusal brings one."""
-    return not judgement(tls, door, place, SILENCE_SECONDS)
+    return not judgement(tls, listener, place, SILENCE_SECONDS)
 
 
 def at_once(question: Callable[[T], R], items: Iterable[T]) -> dict[T, R]:

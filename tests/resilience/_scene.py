@@ -10,7 +10,7 @@ from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.faults import pairs, run
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from tests.operator import invoke
 
 
@@ -19,7 +19,7 @@ def until(condition, what):
     wait_until(lambda: None if condition() else "non", what, REBUILD_SECONDS)
 
 
-class Scene(Field):
+class Scene(FaultContext):
     """Roles are those of when it began."""
 
     def __init__(self, cluster):

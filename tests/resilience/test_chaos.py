@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, outcome, report, run
 from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
-from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.model.cluster import Cluster
 
@@ -56,7 +56,7 @@ def played(request: pytest.FixtureRequest, arena: Cluster, outcomes: list[Outcom
     run.require(arena.topology)
     tools = run.instruments(arena)
     try:
-        found = run.once(fault, Field(arena), tools)
+        found = run.once(fault, FaultContext(arena), tools)
     except CitadelleError:
         # The next fault starts from a cluster that is whole again, or says that it is not.
         cleanup.everything(arena)

@@ -5,7 +5,7 @@ import pytest
 from citadelle.clients import connect
 from citadelle.clients.etcd import Etcd, wait_quorum
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -20,7 +20,7 @@ def test_session_outlives_every_election(scene):
 
     with connect.connection(cluster, "rw") as session:
         for _ in range(ELECTIONS):
-            field = Field(cluster)
+            field = FaultContext(cluster)
             containers.kill(field, field.etcd_leader)
             try:
                 session.execute("SELECT pg_sleep(%s)", [patience])

@@ -69,7 +69,7 @@ def await_writes(load: Load, more: int = SOME) -> None:
 
 
 @pytest.fixture
-def door(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
+def listener(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
     """A relay of the test's own, by which all clients go; the cluster is not touched."""
     direct = connect.parameters(cluster, "pooled")
     with relay(direct["host"].split(",")[0], int(direct["port"].split(",")[0])) as found:
@@ -81,13 +81,13 @@ def door(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
         yield found
 
 
-def outage(load: Load, door: Relay) -> float:
+def outage(load: Load, listener: Relay) -> float:
     """Close the entrance for a while; return how long it really was away, in seconds."""
-    door.cut()
+    listener.cut()
     start = time.monotonic()
     load.wait(OUTAGE_SECONDS)
     seconds = time.monotonic() - start
-    door.restore()
+    listener.restore()
     return seconds
 
 
@@ -169,11 +169,11 @@ def test_run_survives_its_connections(cluster: Cluster, primary: Connection, pat
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["pool", "connexion par requête"])
-def test_outage_is_measured(cluster: Cluster, door: Relay, kept: bool) -> None:
+def test_outage_is_measured(cluster: Cluster, listener: Relay, kept: bool) -> None:
     """The gap is the outage's, not that of the client's own backoff; nothing is lost."""
     with running(cluster, LoadPlan(threads=CLIENTS, kept=kept)) as load:
         await_writes(load)
-        away = outage(load, door)
+        away = outage(load, listener)
         await_writes(load)
 
     gap = load.result.longest_gap_seconds
@@ -186,11 +186,11 @@ def test_outage_is_measured(cluster: Cluster, door: Relay, kept: bool) -> None:
         assert sum(e.count for e in load.result.refusals) > 0
 
 
-def test_open_loop_does_not_hide_an_outage(cluster: Cluster, door: Relay) -> None:
+def test_open_loop_does_not_hide_an_outage(cluster: Cluster, listener: Relay) -> None:
     """Requests due during the outage have waited for its end."""
     with running(cluster, LoadPlan(threads=CLIENTS, rate=50)) as load:
         await_writes(load)
-        outage(load, door)
+        outage(load, listener)
         await_writes(load, 3 * SOME)
 
     assert load.result.max_ms is not None
@@ -198,17 +198,17 @@ def test_open_loop_does_not_hide_an_outage(cluster: Cluster, door: Relay) -> Non
 
 
 @pytest.mark.slow
-def test_silent_entrance_does_not_hold_the_run(cluster: Cluster, door: Relay) -> None:
+def test_silent_entrance_does_not_hold_the_run(cluster: Cluster, listener: Relay) -> None:
     """A frozen proxy answers nothing and closes nothing: the end of the run is the end."""
     with running(cluster, LoadPlan(threads=CLIENTS)) as load:
         await_writes(load)
-        door.silent.set()
+        listener.silent.set()
         load.wait(1)
         load.stop()
         start = time.monotonic()
         load.wait(ANSWER_SECONDS)
         waited = time.monotonic() - start
-        door.silent.clear()
+        listener.silent.clear()
 
     assert STOP_SECONDS - 1 < waited < STOP_SECONDS + 5
     assert [e.name for e in load.result.errors] == ["AnswerTimeout"]

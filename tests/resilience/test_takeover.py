@@ -20,7 +20,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.lab.faults import drills
 from citadelle.lab.faults.containers import kill
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.faults.judge import Judge
 from citadelle.lab.faults.outcome import within
 from citadelle.lab.faults.run import let_pass
@@ -79,7 +79,7 @@ def take_over(arena: Cluster, steps: Steps | None = None) -> promote.Promotion:
 
 def lose(arena: Cluster) -> None:
     """Kill every machine of the preferred site."""
-    kill(Field(arena), *drills.site(arena.topology, remote=False))
+    kill(FaultContext(arena), *drills.site(arena.topology, remote=False))
 
 
 def come_back(arena: Cluster, *nodes: str) -> None:

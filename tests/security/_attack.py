@@ -134,7 +134,7 @@ async def attack(orders: dict[str, Any]) -> list[dict[str, Any]]:
     targets = orders["targets"]
     flood = Flood(orders["mode"], asyncio.get_running_loop().time() + orders["seconds"])
     with looking() as looks:
-        tried = await asyncio.gather(*map(flood.door, targets))
+        tried = await asyncio.gather(*map(flood.listener, targets))
     return [
         {"name": target["name"], "tried": times} | granted(target, looks, flood.silent)
         for target, times in zip(targets, tried, strict=True)

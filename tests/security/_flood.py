@@ -50,7 +50,7 @@ END_SECONDS = 30.0
 
 
 @dataclass(frozen=True)
-class Door:
+class Listener:
     """One door under attack: how many connections are tried, and how many one address gets."""
 
     name: str
@@ -62,26 +62,26 @@ class Door:
     network: str = "front"
 
 
-def doors(topology: Topology) -> list[Door]:
+def listeners(topology: Topology) -> list[Listener]:
     """Return every door of applications, then of nodes; each is tried well past its limit."""
     return [*_published(topology), *_inner(topology)]
 
 
-def _published(topology: Topology) -> list[Door]:
+def _published(topology: Topology) -> list[Listener]:
     s = topology.settings
     direct = topology.direct_per_address + s.spare_connections
     pooled = s.pgbouncer_clients_per_address
     rows = [
-        *(Door(f"rw@{n}", n, s.haproxy_rw_port, 2 * direct, direct) for n in HAPROXY),
-        *(Door(f"ro@{n}", n, s.haproxy_ro_port, 2 * direct, direct) for n in HAPROXY),
-        *(Door(f"admin@{n}", n, s.haproxy_admin_port, 30, 10, https=True) for n in HAPROXY),
-        *(Door(f"pooled@{n}", n, s.pgbouncer_port, pooled + 100, pooled) for n in PGBOUNCER),
-        *(Door(f"watch@{n}", n, s.watch_port, 60, 20, https=True) for n in WATCH),
+        *(Listener(f"rw@{n}", n, s.haproxy_rw_port, 2 * direct, direct) for n in HAPROXY),
+        *(Listener(f"ro@{n}", n, s.haproxy_ro_port, 2 * direct, direct) for n in HAPROXY),
+        *(Listener(f"admin@{n}", n, s.haproxy_admin_port, 30, 10, https=True) for n in HAPROXY),
+        *(Listener(f"pooled@{n}", n, s.pgbouncer_port, pooled + 100, pooled) for n in PGBOUNCER),
+        *(Listener(f"watch@{n}", n, s.watch_port, 60, 20, https=True) for n in WATCH),
     ]
     return list(rows)
 
 
-def _inner(topology: Topology) -> list[Door]:
+def _inner(topology: Topology) -> list[Listener]:
     """Return what strangers find on the networks between nodes.
 
     Without a bound, 200 connections fill a pod's REST guard (its maxconn), and twice PostgreSQL's
@@ -96,7 +96,7 @@ def _inner(topology: Topology) -> list[Door]:
         *(("etcd-peer", n, "dcs", s.etcd_peer_port, 100, 10) for n in ETCD),
     ]
     return [
-        Door(f"{name}@{n}", n, port, count, limit, name != "postgresql", network)
+        Listener(f"{name}@{n}", n, port, count, limit, name != "postgresql", network)
         for name, n, network, port, count, limit in rows
     ]
 
@@ -104,9 +104,11 @@ def _inner(topology: Topology) -> list[Door]:
 def attack(cluster: Cluster, mode: str, only: str = "") -> dict[str, dict[str, Any]]:
     """Flood every door, or ``only`` one, from one address a network; return what each granted."""
     targets: dict[str, list[dict[str, Any]]] = {}
-    for door in doors(cluster.topology):
-        if only in ("", door.name):
-            targets.setdefault(door.network, []).append(_target(cluster.topology, mode, door))
+    for listener in listeners(cluster.topology):
+        if only in ("", listener.name):
+            targets.setdefault(listener.network, []).append(
+                _target(cluster.topology, mode, listener)
+            )
     with ThreadPoolExecutor(len(targets)) as pool:
         flooded = pool.map(lambda item: run(cluster, mode, *item), targets.items())
         return {row["name"]: row for rows in flooded for row in rows}
@@ -119,7 +121,9 @@ def attacker(topology: Topology, mode: str, network: str = "front") -> IPv4Addre
 
 def guess(cluster: Cluster, balancer: str) -> None:
     """Try wrong passwords at a load balancer's administration page, in a row."""
-    (page,) = [door for door in doors(cluster.topology) if door.name == f"admin@{balancer}"]
+    (page,) = [
+        listener for listener in listeners(cluster.topology) if listener.name == f"admin@{balancer}"
+    ]
     # Of a user that the page knows: nothing is hashed for another.
     known = {"user": cluster.settings.haproxy_admin_user}
     target = _target(cluster.topology, GUESSING, page) | {"count": GUESSERS, "rest": 0.0} | known
@@ -144,17 +148,17 @@ def queries(cluster: Cluster, balancer: str, seconds: float) -> float:
         return sum(pool.map(ask, range(CLIENTS))) / seconds
 
 
-def _target(topology: Topology, mode: str, door: Door) -> dict[str, Any]:
+def _target(topology: Topology, mode: str, listener: Listener) -> dict[str, Any]:
     """Return one door as the attacker's orders describe it."""
-    inner = door.network != "front"
+    inner = listener.network != "front"
     handshakes = REFUSED_HANDSHAKES if inner else HANDSHAKES
     again = 0.0 if mode in BRIEF else None
     return {
-        "name": door.name,
-        "host": str(topology.address(door.node, door.network)),
-        "port": door.port,
-        "count": min(door.count, handshakes) if mode == "sans-mot-de-passe" else door.count,
-        "https": door.https,
+        "name": listener.name,
+        "host": str(topology.address(listener.node, listener.network)),
+        "port": listener.port,
+        "count": min(listener.count, handshakes) if mode == "sans-mot-de-passe" else listener.count,
+        "https": listener.https,
         "rest": REST_SECONDS if inner else again,
         "user": topology.settings.app_user,
     }

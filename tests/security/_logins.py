@@ -52,7 +52,7 @@ def login(settings: Settings, account: str) -> tuple[str, str]:
 
 
 @dataclass(frozen=True)
-class Door:
+class Listener:
     """One service of one node that asks for a password, and the accounts that it is for."""
 
     service: str
@@ -66,51 +66,55 @@ class Door:
 
 
 CLIENTS = ("app", "monitoring")
-DOORS = (
-    *(Door(service, node, CLIENTS) for service in ("rw", "ro") for node in HAPROXY),
-    *(Door("pod", node, CLIENTS) for node in PG),
-    *(Door(service, node, CLIENTS) for service in ("pooled", "pooled_ro") for node in PGBOUNCER),
-    *(Door("console", node, ("pgbouncer_admin", "monitoring")) for node in PGBOUNCER),
-    *(Door("etcd", node, tuple(ETCD_USERS)) for node in ETCD),
-    *(Door("rest", node, ("patroni_rest",)) for node in PG),
-    *(Door("admin", node, ("haproxy_admin",)) for node in HAPROXY),
-    *(Door("watch", node, ("watch",)) for node in WATCH),
+LISTENERS = (
+    *(Listener(service, node, CLIENTS) for service in ("rw", "ro") for node in HAPROXY),
+    *(Listener("pod", node, CLIENTS) for node in PG),
+    *(
+        Listener(service, node, CLIENTS)
+        for service in ("pooled", "pooled_ro")
+        for node in PGBOUNCER
+    ),
+    *(Listener("console", node, ("pgbouncer_admin", "monitoring")) for node in PGBOUNCER),
+    *(Listener("etcd", node, tuple(ETCD_USERS)) for node in ETCD),
+    *(Listener("rest", node, ("patroni_rest",)) for node in PG),
+    *(Listener("admin", node, ("haproxy_admin",)) for node in HAPROXY),
+    *(Listener("watch", node, ("watch",)) for node in WATCH),
 )
 
 
-def place(cluster: Cluster, door: Door) -> dict[str, object]:
+def place(cluster: Cluster, listener: Listener) -> dict[str, object]:
     """Return libpq's parameters for one door of PostgreSQL or PgBouncer, the application's login.
 
     A console is a database of PgBouncer's own; a pod is its own address, past HAProxy.
     """
-    if door.service == "pod":
-        return postgres.direct(cluster, door.node)
-    service = {"console": "pooled"}.get(door.service, door.service)
+    if listener.service == "pod":
+        return postgres.direct(cluster, listener.node)
+    service = {"console": "pooled"}.get(listener.service, listener.service)
     found = connect.parameters(cluster, service)
     point = cluster.topology.endpoint(
-        "pooled" if service.startswith("pooled") else service, door.node
+        "pooled" if service.startswith("pooled") else service, listener.node
     )
-    database = {"dbname": CONSOLE} if door.service == "console" else {}
+    database = {"dbname": CONSOLE} if listener.service == "console" else {}
     return found | {"host": point.host, "port": point.port} | database
 
 
-def knock(cluster: Cluster, door: Door, user: str, password: str) -> Answer:
+def knock(cluster: Cluster, listener: Listener, user: str, password: str) -> Answer:
     """Show a user and a password at a door and return what it says."""
     pair = (user, password)
     others: dict[str, Callable[[], Answer]] = {
-        "etcd": lambda: _etcd(cluster, door.node, pair),
+        "etcd": lambda: _etcd(cluster, listener.node, pair),
         # A change that cannot be one: its body is missing (411 to whoever may ask).
         "rest": lambda: _http(
-            rest.ask(cluster, "operator", "PATCH /config", node=door.node, auth=pair)
+            rest.ask(cluster, "operator", "PATCH /config", node=listener.node, auth=pair)
         ),
         **dict.fromkeys(
             ("admin", "watch"),
-            lambda: _http(admin.ask(cluster, door.node, auth=pair, page=door.service)),
+            lambda: _http(admin.ask(cluster, listener.node, auth=pair, page=listener.service)),
         ),
     }
-    if door.service in others:
-        return others[door.service]()
-    shown = place(cluster, door) | {"user": user, "password": password}
+    if listener.service in others:
+        return others[listener.service]()
+    shown = place(cluster, listener) | {"user": user, "password": password}
     return sqlstate.attempt(shown)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.workspace import Home
-from citadelle.model.network.listeners import DOORS, Door, Place
+from citadelle.model.network.listeners import LISTENERS, Listener, Place
 from citadelle.model.topology.certificate_specs import Certificate, certificates
 from citadelle.model.topology.roles import Role
 from tests.probes import https, sqlstate, tls
@@ -19,30 +19,30 @@ from tests.unit import factory
 # Names, planes and usages depend on no setting: the matrix exists before any .env.
 CERTIFICATES = certificates(factory.topology())
 # The doors that answer the operator's machine; the others only know certain addresses.
-OPEN = tuple(door for door in DOORS if door.sources is None)
+OPEN = tuple(listener for listener in LISTENERS if listener.sources is None)
 # These write no alert for a wrong usage as OpenSSL does, and a word to HTTP in clear.
 IN_GO = (Role.ETCD, Role.METRICS, Role.DISK, Role.WATCH)
 
 
 def named(value: object) -> str | None:
     """Name a row in pytest's output."""
-    if isinstance(value, Door):
+    if isinstance(value, Listener):
         return value.name
     return f"{value.plane}/{value.name}" if isinstance(value, Certificate) else None
 
 
-def every(doors: Callable[[Door], bool]) -> pytest.MarkDecorator:
+def every(listeners: Callable[[Listener], bool]) -> pytest.MarkDecorator:
     """Run a test at each open door of this kind."""
-    chosen = [door for door in OPEN if doors(door)]
-    return pytest.mark.parametrize("door", chosen, ids=named)
+    chosen = [listener for listener in OPEN if listeners(listener)]
+    return pytest.mark.parametrize("listener", chosen, ids=named)
 
 
-def context(home: Home, door: Door, shown: Path | None = None) -> ssl.SSLContext:
+def context(home: Home, listener: Listener, shown: Path | None = None) -> ssl.SSLContext:
     """Return a context that trusts the door's authority and shows any certificate.
 
     ``shown`` is the path of a certificate and its key, without suffix.
     """
-    return tls.context(home, door.server_plane, shown)
+    return tls.context(home, listener.server_plane, shown)
 
 
 def status(proof: ssl.SSLContext, place: Place, path: str = "/") -> int:
@@ -51,7 +51,7 @@ def status(proof: ssl.SSLContext, place: Place, path: str = "/") -> int:
     return answer.status_code
 
 
-def login(home: Home, door: Door, place: Place, **changes: object) -> Answer:
+def login(home: Home, listener: Listener, place: Place, **changes: object) -> Answer:
     """Log in to PostgreSQL with libpq, the node's own name verified, and return what it says."""
     return sqlstate.attempt(
         {
@@ -59,7 +59,7 @@ def login(home: Home, door: Door, place: Place, **changes: object) -> Answer:
             "hostaddr": place.host,
             "port": place.port,
             "sslmode": "verify-full",
-            "sslrootcert": home.pki / door.server_plane / "ca.crt",
+            "sslrootcert": home.pki / listener.server_plane / "ca.crt",
             "gssencmode": "disable",
             **changes,
         }

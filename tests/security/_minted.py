@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from citadelle.base.workspace import Home
-from citadelle.model.network.listeners import Door
+from citadelle.model.network.listeners import Listener
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import Certificate, certificates
 from citadelle.pki import policy
@@ -22,9 +22,9 @@ from tests.probes.minted import leaf
 DAY = timedelta(days=1)
 
 
-def served(topology: Topology, door: Door) -> Certificate:
+def served(topology: Topology, listener: Listener) -> Certificate:
     """Return a certificate that passes the door's handshake."""
-    return next(c for c in reversed(certificates(topology)) if door.passes(c))
+    return next(c for c in reversed(certificates(topology)) if listener.passes(c))
 
 
 def _foreign(issuer: Pair) -> Pair:
@@ -60,6 +60,6 @@ FAULTS: dict[str, Callable[[Certificate, Pair], Pair]] = {
 }
 
 
-def shown(home: Home, door: Door, pair: Pair) -> ssl.SSLContext:
+def shown(home: Home, listener: Listener, pair: Pair) -> ssl.SSLContext:
     """Return a context that shows a certificate at a door."""
-    return minted.context(home, door.server_plane, pair)
+    return minted.context(home, listener.server_plane, pair)

@@ -51,21 +51,21 @@ def _relay(cluster: Cluster, pod: str, claimed: str) -> Iterator[int]:
     tls = https.context(cluster.home, "tunnel", HAPROXY[0])
     place = str(cluster.topology.address(pod, "pg")), cluster.settings.gateway_port
     with (
-        socket.create_server(("127.0.0.1", 0)) as door,
+        socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(place, ANSWER_SECONDS) as raw,
         tls.wrap_socket(raw, server_hostname=pod) as tunnel,
     ):
-        door.settimeout(ANSWER_SECONDS)
+        listener.settimeout(ANSWER_SECONDS)
         tunnel.sendall(proxy.claim(claimed))
-        carrier = threading.Thread(target=_carry, args=(door, tunnel), daemon=True)
+        carrier = threading.Thread(target=_carry, args=(listener, tunnel), daemon=True)
         carrier.start()
-        yield door.getsockname()[1]
+        yield listener.getsockname()[1]
         carrier.join(ANSWER_SECONDS)
 
 
-def _carry(door: socket.socket, tunnel: ssl.SSLSocket) -> None:
+def _carry(listener: socket.socket, tunnel: ssl.SSLSocket) -> None:
     """Carry bytes both ways until one side ends, in whatever way."""
-    client, _ = door.accept()
+    client, _ = listener.accept()
     tunnel.setblocking(False)
     with client, contextlib.suppress(OSError):
         while _turn(client, tunnel):

@@ -21,7 +21,7 @@ from tests.probes import sqlstate
 from tests.probes.sqlstate import DENIED
 from tests.security import _application, _logins
 from tests.security._application import ALL, ALONE
-from tests.security._logins import Door
+from tests.security._logins import Listener
 
 # What statements refer to; gone with the transaction.
 PROPS = """
@@ -195,15 +195,15 @@ def test_option_is_refused(cluster: Cluster, options: str) -> None:
     """With POOLING=strict PgBouncer refuses them all, and has tests of its own."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
-    door = Door("rw", HAPROXY[0], ("app",))
+    listener = Listener("rw", HAPROXY[0], ("app",))
     said = {"options": options.format(**_users(cluster.topology))}
-    answer = sqlstate.attempt(_logins.place(cluster, door) | said)
+    answer = sqlstate.attempt(_logins.place(cluster, listener) | said)
     assert answer.code == OPTIONS[options]
 
 
 @pytest.mark.parametrize("database", ["postgres", "template1", "template0"])
 def test_other_database_is_refused(cluster: Cluster, database: str) -> None:
     """One application, one database."""
-    door = Door("rw", HAPROXY[0], ("app",))
-    answer = sqlstate.attempt(_logins.place(cluster, door) | {"dbname": database})
+    listener = Listener("rw", HAPROXY[0], ("app",))
+    answer = sqlstate.attempt(_logins.place(cluster, listener) | {"dbname": database})
     assert (answer.code, "rejects" in answer.words) == (sqlstate.NOT_ALLOWED, True)

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from citadelle.model.network.listeners import DOORS, Door, Place, Protocol
+from citadelle.model.network.listeners import LISTENERS, Listener, Place, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
 from tests.probes.postgres import SSL_REQUEST, startup
@@ -56,35 +56,35 @@ def _answer(place: Place, payload: bytes, seconds: float) -> tuple[bytes, bool]:
     return said, True
 
 
-@pytest.mark.parametrize(("door", "what"), DIRECT, ids=named)
-def test_clear_text_is_cut(topology: Topology, door: Door, what: str) -> None:
+@pytest.mark.parametrize(("listener", "what"), DIRECT, ids=named)
+def test_clear_text_is_cut(topology: Topology, listener: Listener, what: str) -> None:
     """Nothing useful is said to who speaks in clear, and the connection ends at once.
 
     HAProxy cuts what PostgreSQL behind it would have answered: it never crosses a network.
     """
-    words = SPOKEN.get((door.guard, what), b"") if not door.end_to_end else b""
-    for place in door.places(topology):
+    words = SPOKEN.get((listener.guard, what), b"") if not listener.end_to_end else b""
+    for place in listener.places(topology):
         said, closed = _answer(place, CLEAR[what], ANSWER_SECONDS)
         assert closed
         assert said == WHY if words == WHY else said[:1] == (b"E" if words else b"")
         assert words in said
 
 
-@every(lambda door: door.guard is Role.PGBOUNCER)
-def test_http_gets_no_word_from_the_pooler(topology: Topology, door: Door) -> None:
+@every(lambda listener: listener.guard is Role.PGBOUNCER)
+def test_http_gets_no_word_from_the_pooler(topology: Topology, listener: Listener) -> None:
     """It takes a request for the head of a long packet, and waits for the rest in silence.
 
     How long (client_login_timeout), and that it then closes: test_flood.py.
     """
-    places = door.places(topology)
+    places = listener.places(topology)
     found = at_once(lambda place: _answer(place, CLEAR["HTTP"], SILENCE_SECONDS), places)
     assert found == dict.fromkeys(places, (b"", False))
 
 
 @pytest.mark.parametrize(
-    "door", [d for d in DOORS if d.protocol is Protocol.POSTGRES and d.sources], ids=named
+    "listener", [d for d in LISTENERS if d.protocol is Protocol.POSTGRES and d.sources], ids=named
 )
-def test_address_that_is_not_a_pooler_s_is_cut(topology: Topology, door: Door) -> None:
+def test_address_that_is_not_a_pooler_s_is_cut(topology: Topology, listener: Listener) -> None:
     """On the network between HAProxy and PgBouncer, nobody else gets even a word about TLS."""
-    for place in door.places(topology):
+    for place in listener.places(topology):
         assert _answer(place, SSL_REQUEST, ANSWER_SECONDS) == (b"", True)

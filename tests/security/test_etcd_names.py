@@ -14,7 +14,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Door, Place
+from citadelle.model.network.listeners import Listener, Place
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.model.topology.credentials import PATRONI_USER
 from citadelle.pki import store
@@ -25,11 +25,11 @@ from tests.security._matrix import CERTIFICATES, OPEN, every, named
 
 ETCD_PLANES = ("dcs-peer", "dcs-client")
 OTHERS = [
-    (door, plane)
-    for door in OPEN
-    if door.client_plane in ETCD_PLANES
+    (listener, plane)
+    for listener in OPEN
+    if listener.client_plane in ETCD_PLANES
     for plane in PLANES
-    if plane != door.client_plane
+    if plane != listener.client_plane
 ]
 # What the JSON gateway says: to nobody, and to whoever would be somebody by his certificate.
 IGNORED = "CommonName of client sending a request against gateway will be ignored"
@@ -37,18 +37,18 @@ NAMES = [("", "user name is empty"), ("root", IGNORED), (PATRONI_USER, IGNORED)]
 
 
 @pytest.mark.parametrize("user", ["root", PATRONI_USER])
-@pytest.mark.parametrize(("door", "plane"), OTHERS, ids=named)
+@pytest.mark.parametrize(("listener", "plane"), OTHERS, ids=named)
 def test_user_s_name_in_another_plane_is_no_login(
-    cluster: Cluster, door: Door, plane: str, user: str
+    cluster: Cluster, listener: Listener, plane: str, user: str
 ) -> None:
     """Etcd takes a client's CN for a login without password: no other authority may give one.
 
     Its own client authority could: that it never does is the last test's fact.
     """
-    spec = replace(_minted.served(cluster.topology, door), plane=plane, common_name=user)
-    tls = _minted.shown(cluster.home, door, minted.issued(cluster.home, spec))
-    places = door.places(cluster.topology)
-    found = {place: judgement(tls, door, place) for place in places}
+    spec = replace(_minted.served(cluster.topology, listener), plane=plane, common_name=user)
+    tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    places = listener.places(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in places}
     assert found == dict.fromkeys(places, "UNKNOWN_CA")
 
 
@@ -67,14 +67,16 @@ def _read(tls: ssl.SSLContext, place: Place) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize(("name", "words"), NAMES)
-@every(lambda door: door.name == "etcd-client")
+@every(lambda listener: listener.name == "etcd-client")
 def test_certificate_alone_is_no_user_of_etcd(
-    cluster: Cluster, door: Door, name: str, words: str
+    cluster: Cluster, listener: Listener, name: str, words: str
 ) -> None:
     """Whatever its names, a certificate of the right plane still needs a password here."""
-    spec = replace(_minted.served(cluster.topology, door), common_name=name, dns=("etcd1", "root"))
-    tls = _minted.shown(cluster.home, door, minted.issued(cluster.home, spec))
-    for place in door.places(cluster.topology):
+    spec = replace(
+        _minted.served(cluster.topology, listener), common_name=name, dns=("etcd1", "root")
+    )
+    tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    for place in listener.places(cluster.topology):
         status, text = _read(tls, place)
         assert (status, words in text) == (httpx.codes.BAD_REQUEST, True)
 

@@ -22,7 +22,7 @@ Attacked = Callable[[str], tuple[dict[str, Any], list[_flood.Writer]]]
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-DOORS = [
+LISTENERS = [
     *(f"{service}@{node}" for service in ("rw", "ro", "admin") for node in HAPROXY),
     *(f"pooled@{node}" for node in PGBOUNCER),
     *(f"watch@{node}" for node in WATCH),
@@ -31,7 +31,11 @@ DOORS = [
 # etcd before 3.5.33 waits for ever for a handshake that does not end (GHSA-6vch-q96h-7gc3, LI-07).
 PATIENT = [f"{service}@{node}" for service in ("etcd-client", "etcd-peer") for node in ETCD]
 # Doors with a count of their own: 5000 and 5001 share one. The poolers' has its own test.
-ALONE = [door for door in (*DOORS, *PATIENT) if not door.startswith(("rw", "ro", "pooled"))]
+ALONE = [
+    listener
+    for listener in (*LISTENERS, *PATIENT)
+    if not listener.startswith(("rw", "ro", "pooled"))
+]
 # The ways that keep a connection open.
 HOLDING = [mode for mode in _flood.MODES if mode not in _flood.BRIEF]
 # What an honest client may wait for one write while two cores also serve the flood.
@@ -87,26 +91,26 @@ def test_one_address_gets_its_share_of_a_load_balancer(
     assert sum(row["held"] for row in rows) <= limit
 
 
-@pytest.mark.parametrize("door", ALONE)
+@pytest.mark.parametrize("listener", ALONE)
 @pytest.mark.parametrize("mode", HOLDING[:2])
 def test_one_address_gets_its_share_of_a_door(
-    attacked: Attacked, copy: Cluster, mode: str, door: str
+    attacked: Attacked, copy: Cluster, mode: str, listener: str
 ) -> None:
     """The same at every other door: nodes and other clients find a place."""
     report, _ = attacked(mode)
-    (limit,) = [d.limit for d in _flood.doors(copy.topology) if d.name == door]
+    (limit,) = [d.limit for d in _flood.listeners(copy.topology) if d.name == listener]
 
-    assert report[door]["tried"] > limit
-    assert report[door]["given"] > 0
-    assert report[door]["held"] <= limit
+    assert report[listener]["tried"] > limit
+    assert report[listener]["given"] > 0
+    assert report[listener]["held"] <= limit
 
 
 @pytest.mark.parametrize("node", PGBOUNCER)
 @pytest.mark.parametrize("mode", HOLDING[:2])
 def test_one_address_gets_its_share_of_a_pooler(copy: Cluster, mode: str, node: str) -> None:
     """Flooded alone: beside every other port, two cores open fewer connections than its limit."""
-    door = f"pooled@{node}"
-    row = _flood.attack(copy, mode, only=door)[door]
+    listener = f"pooled@{node}"
+    row = _flood.attack(copy, mode, only=listener)[listener]
     limit = copy.settings.pgbouncer_clients_per_address
 
     assert row["tried"] > limit
@@ -114,14 +118,14 @@ def test_one_address_gets_its_share_of_a_pooler(copy: Cluster, mode: str, node: 
     assert row["held"] <= limit
 
 
-@pytest.mark.parametrize("door", DOORS)
+@pytest.mark.parametrize("listener", LISTENERS)
 @pytest.mark.parametrize("mode", HOLDING)
-def test_connection_without_proof_is_cut(attacked: Attacked, mode: str, door: str) -> None:
+def test_connection_without_proof_is_cut(attacked: Attacked, mode: str, listener: str) -> None:
     """It holds its place for seconds, not for as long as it likes."""
     report, _ = attacked(mode)
 
     assert _flood.MODES[mode] > CUT_SECONDS
-    assert report[door]["longest_idle"] <= CUT_SECONDS
+    assert report[listener]["longest_idle"] <= CUT_SECONDS
 
 
 def test_wrong_passwords_at_the_page_do_not_slow_queries(copy: Cluster) -> None:

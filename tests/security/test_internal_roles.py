@@ -17,7 +17,7 @@ from tests.laboratory import PG, PGBOUNCER
 from tests.probes import logs, sqlstate
 from tests.probes.sqlstate import DENIED, ENTERED, NOT_ALLOWED, WRONG_PASSWORD
 from tests.security import _logins, _tunnel
-from tests.security._logins import DOORS, Door
+from tests.security._logins import LISTENERS, Listener
 
 # The roles, and the certificate of plane pg-client that a thief would show.
 CERTIFICATES = {
@@ -25,7 +25,7 @@ CERTIFICATES = {
     "rewind": "rewind.pg1",
     "pgbouncer_auth": PGBOUNCER[0],
 }
-DIRECT = [door for door in DOORS if door.direct]
+DIRECT = [listener for listener in LISTENERS if listener.direct]
 WAYS: dict[str, dict[str, str]] = {
     "application": {},
     "postgres": {"dbname": "postgres"},
@@ -40,21 +40,25 @@ def _stem(home: Home, role: str) -> Path:
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("role", CERTIFICATES)
-@pytest.mark.parametrize("door", DIRECT, ids=lambda door: f"{door.service}@{door.node}")
-def test_role_is_refused_outside(cluster: Cluster, door: Door, role: str, way: str) -> None:
+@pytest.mark.parametrize(
+    "listener", DIRECT, ids=lambda listener: f"{listener.service}@{listener.node}"
+)
+def test_role_is_refused_outside(cluster: Cluster, listener: Listener, role: str, way: str) -> None:
     """Password and certificate from an application's place: the address is missing."""
     user, password = _logins.login(cluster.settings, role)
     stem = _stem(cluster.home, role)
     proofs = {"user": user, "password": password} | _logins.certificate(stem)
-    answer = sqlstate.attempt(_logins.place(cluster, door) | proofs | WAYS[way])
+    answer = sqlstate.attempt(_logins.place(cluster, listener) | proofs | WAYS[way])
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)
 
 
 @pytest.mark.parametrize("way", ["replication", "logical replication"])
-@pytest.mark.parametrize("door", DIRECT[:4], ids=lambda door: f"{door.service}@{door.node}")
-def test_application_does_not_replicate(cluster: Cluster, door: Door, way: str) -> None:
+@pytest.mark.parametrize(
+    "listener", DIRECT[:4], ids=lambda listener: f"{listener.service}@{listener.node}"
+)
+def test_application_does_not_replicate(cluster: Cluster, listener: Listener, way: str) -> None:
     """An application's own password copies no cluster and decodes no journal."""
-    answer = sqlstate.attempt(_logins.place(cluster, door) | WAYS[way])
+    answer = sqlstate.attempt(_logins.place(cluster, listener) | WAYS[way])
     # pg_hba.conf names no replication for it; a logical one is the role's lack of the attribute.
     strict = cluster.settings.pooling == "strict"
     denied = NOT_ALLOWED if way == "replication" or strict else DENIED

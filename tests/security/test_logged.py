@@ -15,7 +15,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Door, Place, Protocol
+from citadelle.model.network.listeners import Listener, Place, Protocol
 from citadelle.model.topology.roles import Role
 from tests.probes import logs, minted, tls
 from tests.probes.postgres import startup
@@ -52,7 +52,7 @@ WORDS = {
     },
 }
 # HAProxy cuts clear text before PostgreSQL behind it: no server was chosen, by its own decision.
-CUT_AT_THE_DOOR = ("<NOSRV>", " PR ")
+CUT_AT_THE_LISTENER = ("<NOSRV>", " PR ")
 # PgBouncer 1.26 takes who leaves before a login for a monitoring probe, and does not name him.
 NAMELESS = [("pgbouncer", "old version"), ("pgbouncer", "stranger")]
 SILENT = pytest.mark.xfail(
@@ -62,9 +62,9 @@ SILENT = pytest.mark.xfail(
 )
 # pgBackRest's server writes nothing of a handshake that it refuses (2.55).
 ROWS = [
-    pytest.param(door, kind, marks=[SILENT] if (door.name, kind) in NAMELESS else [])
-    for door in OPEN
-    for kind in WORDS.get(door.guard, ())
+    pytest.param(listener, kind, marks=[SILENT] if (listener.name, kind) in NAMELESS else [])
+    for listener in OPEN
+    for kind in WORDS.get(listener.guard, ())
 ]
 
 
@@ -81,72 +81,72 @@ def _shake(context: ssl.SSLContext, place: Place, raw: socket.socket) -> None:
         connection.recv(1)
 
 
-def _be_refused(home: Home, door: Door, place: Place, kind: str) -> str:
+def _be_refused(home: Home, listener: Listener, place: Place, kind: str) -> str:
     """Be refused; return the source, as the defender would write it."""
     attempt = _hello if kind == "old version" else _shake
     shown = home.pki.joinpath(*STRANGER) if kind == "stranger" else None
-    with tls.reached(door, place) as raw:
+    with tls.reached(listener, place) as raw:
         source = raw.getsockname()
-        attempt(_matrix.context(home, door, shown), place, raw)
-    return _written(source, door)
+        attempt(_matrix.context(home, listener, shown), place, raw)
+    return _written(source, listener)
 
 
-def _speak_clearly(door: Door, place: Place) -> str:
+def _speak_clearly(listener: Listener, place: Place) -> str:
     """Make the mistake of a client without TLS; return the source."""
-    postgres = door.protocol is Protocol.POSTGRES
+    postgres = listener.protocol is Protocol.POSTGRES
     payload = startup("app_owner", "app") if postgres else b"GET / HTTP/1.1\r\n\r\n"
     with socket.create_connection((place.host, place.port), tls.ANSWER_SECONDS) as raw:
         raw.sendall(payload)
         raw.recv(4096)
-        return _written(raw.getsockname(), door)
+        return _written(raw.getsockname(), listener)
 
 
-def _written(source: tuple[str, int], door: Door) -> str:
+def _written(source: tuple[str, int], listener: Listener) -> str:
     """PostgreSQL writes the address alone; the others, the port too."""
-    return source[0] if door.guard is Role.PG else f"{source[0]}:{source[1]}"
+    return source[0] if listener.guard is Role.PG else f"{source[0]}:{source[1]}"
 
 
-@pytest.mark.parametrize(("door", "kind"), ROWS, ids=named)
-def test_refusal_is_logged_with_its_source(cluster: Cluster, door: Door, kind: str) -> None:
+@pytest.mark.parametrize(("listener", "kind"), ROWS, ids=named)
+def test_refusal_is_logged_with_its_source(cluster: Cluster, listener: Listener, kind: str) -> None:
     """Whoever tries is seen: what happened, and from where."""
-    place, since = door.places(cluster.topology)[0], datetime.now(UTC)
-    where = door.guards(cluster.topology, place.node)
-    words: tuple[str, ...] = (WORDS[door.guard][kind],)
+    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
+    where = listener.guards(cluster.topology, place.node)
+    words: tuple[str, ...] = (WORDS[listener.guard][kind],)
     if kind == "clear text":
-        source = _speak_clearly(door, place)
-        if door.end_to_end:
-            where, words = (place.node,), CUT_AT_THE_DOOR
+        source = _speak_clearly(listener, place)
+        if listener.end_to_end:
+            where, words = (place.node,), CUT_AT_THE_LISTENER
     else:
-        source = _be_refused(cluster.home, door, place, kind)
-    named_source = () if (door.name, kind) in NAMELESS else (source,)
+        source = _be_refused(cluster.home, listener, place, kind)
+    named_source = () if (listener.name, kind) in NAMELESS else (source,)
     assert source in logs.wait(cluster.topology, where, since, *words, *named_source)
 
 
-@every(lambda door: door.name == "rest")
-def test_forbidden_name_is_logged(cluster: Cluster, door: Door) -> None:
+@every(lambda listener: listener.name == "rest")
+def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     """The guard's 403 too."""
-    place, since = door.places(cluster.topology)[0], datetime.now(UTC)
+    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
     context = _matrix.context(
-        cluster.home, door, cluster.home.pki / "rest" / f"gateway.{place.node}"
+        cluster.home, listener, cluster.home.pki / "rest" / f"gateway.{place.node}"
     )
-    with tls.inside(context, door, place) as connection:
+    with tls.inside(context, listener, place) as connection:
         connection.sendall(b"GET /config HTTP/1.1\r\nHost: x\r\n\r\n")
         connection.recv(4096)
-        source = _written(connection.getsockname(), door)
+        source = _written(connection.getsockname(), listener)
     assert "GET /config" in logs.wait(
-        cluster.topology, door.guards(cluster.topology, place.node), since, source, " 403 "
+        cluster.topology, listener.guards(cluster.topology, place.node), since, source, " 403 "
     )
 
 
-@every(lambda door: door.name == "tunnel")
-def test_cut_name_is_logged(cluster: Cluster, door: Door) -> None:
+@every(lambda listener: listener.name == "tunnel")
+def test_cut_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     """The tunnel's refusal of a certificate that is no load balancer's, though of its plane."""
-    place, since = door.places(cluster.topology)[0], datetime.now(UTC)
-    spec = replace(_minted.served(cluster.topology, door), common_name="haproxy3")
-    context = _minted.shown(cluster.home, door, minted.issued(cluster.home, spec))
-    with tls.inside(context, door, place) as connection:
-        source = _written(connection.getsockname(), door)
+    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
+    spec = replace(_minted.served(cluster.topology, listener), common_name="haproxy3")
+    context = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    with tls.inside(context, listener, place) as connection:
+        source = _written(connection.getsockname(), listener)
         connection.recv(1)
     assert "<NOSRV>" in logs.wait(
-        cluster.topology, door.guards(cluster.topology, place.node), since, source, " PR "
+        cluster.topology, listener.guards(cluster.topology, place.node), since, source, " PR "
     )

@@ -18,7 +18,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Door
+from citadelle.model.network.listeners import Listener
 from citadelle.pki import store
 from tests.probes import minted
 from tests.probes.sqlstate import NOT_ALLOWED
@@ -49,52 +49,58 @@ OTHER_NAMES = ["haproxy3", "haproxy", "patroni.pg10", "OPERATOR", "operator ", "
 def test_minted_certificate_passes(cluster: Cluster) -> None:
     """Right in everything, though issued by nobody: the refusals below come from their fault."""
 
-    def taken(door: Door) -> bool:
-        pair = minted.issued(cluster.home, _minted.served(cluster.topology, door))
-        tls = _minted.shown(cluster.home, door, pair)
-        return passes(tls, door, door.places(cluster.topology)[0])
+    def taken(listener: Listener) -> bool:
+        pair = minted.issued(cluster.home, _minted.served(cluster.topology, listener))
+        tls = _minted.shown(cluster.home, listener, pair)
+        return passes(tls, listener, listener.places(cluster.topology)[0])
 
-    doors = [door for door in OPEN if door.client_plane is not None]
-    assert at_once(taken, doors) == dict.fromkeys(doors, True)
+    listeners = [listener for listener in OPEN if listener.client_plane is not None]
+    assert at_once(taken, listeners) == dict.fromkeys(listeners, True)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-@every(lambda door: door.client_plane is not None)
-def test_faulty_certificate_is_refused(cluster: Cluster, door: Door, fault: str) -> None:
+@every(lambda listener: listener.client_plane is not None)
+def test_faulty_certificate_is_refused(cluster: Cluster, listener: Listener, fault: str) -> None:
     """The right name does not help."""
-    authority = minted.authority(cluster.home, str(door.client_plane))
+    authority = minted.authority(cluster.home, str(listener.client_plane))
     tls = _minted.shown(
-        cluster.home, door, FAULTS[fault](_minted.served(cluster.topology, door), authority)
+        cluster.home, listener, FAULTS[fault](_minted.served(cluster.topology, listener), authority)
     )
-    places = door.places(cluster.topology)
-    found = {place: judgement(tls, door, place) for place in places}
-    assert found == dict.fromkeys(places, (GO if door.guard in IN_GO else OPENSSL)[fault])
+    places = listener.places(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in places}
+    assert found == dict.fromkeys(places, (GO if listener.guard in IN_GO else OPENSSL)[fault])
 
 
 @pytest.mark.parametrize("name", OTHER_NAMES)
-@every(lambda door: door.name == "rest")
-def test_other_name_is_forbidden_by_the_guard(cluster: Cluster, door: Door, name: str) -> None:
+@every(lambda listener: listener.name == "rest")
+def test_other_name_is_forbidden_by_the_guard(
+    cluster: Cluster, listener: Listener, name: str
+) -> None:
     """The right authority is not enough: the guard knows its clients by their names."""
-    spec = replace(_minted.served(cluster.topology, door), common_name=name, dns=("probe",))
-    tls = _minted.shown(cluster.home, door, minted.issued(cluster.home, spec))
-    places = door.places(cluster.topology)
+    spec = replace(_minted.served(cluster.topology, listener), common_name=name, dns=("probe",))
+    tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    places = listener.places(cluster.topology)
     found = {place: _matrix.status(tls, place, "/primary") for place in places}
     assert found == dict.fromkeys(places, httpx.codes.FORBIDDEN)
 
 
-@every(lambda door: door.client_plane == "pg-client")
-def test_superuser_s_name_opens_nothing(cluster: Cluster, door: Door, tmp_path: Path) -> None:
+@every(lambda listener: listener.client_plane == "pg-client")
+def test_superuser_s_name_opens_nothing(
+    cluster: Cluster, listener: Listener, tmp_path: Path
+) -> None:
     """A certificate in the superuser's name: PostgreSQL never takes one for a password."""
     user = cluster.settings.postgres_user
-    spec = replace(_minted.served(cluster.topology, door), name="probe", common_name=user)
+    spec = replace(_minted.served(cluster.topology, listener), name="probe", common_name=user)
     thief = Home(tmp_path)  # libpq reads keys from files; this one goes with the test's own
     pair = minted.issued(cluster.home, spec)
     store.write(thief, spec.plane, spec.name, pair)
     stem = thief.pki / spec.plane / spec.name
     shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": user, "dbname": "postgres"}
     try:
-        places = door.places(cluster.topology)
-        found = {place: _matrix.login(cluster.home, door, place, **shown).code for place in places}
+        places = listener.places(cluster.topology)
+        found = {
+            place: _matrix.login(cluster.home, listener, place, **shown).code for place in places
+        }
     finally:
         stem.with_suffix(".key").unlink()
     assert found == dict.fromkeys(places, NOT_ALLOWED)

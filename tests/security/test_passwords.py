@@ -16,7 +16,7 @@ from citadelle.model.topology import Topology
 from tests.laboratory import PG
 from tests.probes.sqlstate import ENTERED, NOT_ALLOWED, WRONG_PASSWORD, Answer
 from tests.security import _logins
-from tests.security._logins import ACCOUNTS, DOORS, Door
+from tests.security._logins import ACCOUNTS, LISTENERS, Listener
 
 pytestmark = pytest.mark.essential
 
@@ -46,8 +46,8 @@ WRONG = STRANGER | {
 WELCOME = {"etcd": "200", "admin": "200", "watch": "302"}
 
 
-def _name(door: Door) -> str:
-    return f"{door.service}@{door.node}"
+def _name(listener: Listener) -> str:
+    return f"{listener.service}@{listener.node}"
 
 
 def _rows(*, own: bool) -> list[object]:
@@ -55,29 +55,29 @@ def _rows(*, own: bool) -> list[object]:
 
     The REST API's own pair is judged further down (test_patroni_knows_its_password).
     """
-    rows = [(door, account) for door in DOORS for account in ACCOUNTS]
+    rows = [(listener, account) for listener in LISTENERS for account in ACCOUNTS]
     return [
-        pytest.param(door, account, id=f"{account}-{_name(door)}")
-        for door, account in rows
-        if (account in door.opens) is own and (not own or door.service != "rest")
+        pytest.param(listener, account, id=f"{account}-{_name(listener)}")
+        for listener, account in rows
+        if (account in listener.opens) is own and (not own or listener.service != "rest")
     ]
 
 
 def _borrowed() -> list[object]:
     """Return each password under the name of each user of a door, at one node of each kind."""
-    first = {door.service: door for door in reversed(DOORS)}.values()
+    first = {listener.service: listener for listener in reversed(LISTENERS)}.values()
     return [
-        pytest.param(door, account, owner, id=f"{account}-as-{owner}-{_name(door)}")
-        for door in first
-        for owner in door.opens
+        pytest.param(listener, account, owner, id=f"{account}-as-{owner}-{_name(listener)}")
+        for listener in first
+        for owner in listener.opens
         for account in ACCOUNTS
         if account != owner
     ]
 
 
-def _closed(topology: Topology, door: Door, account: str) -> bool:
+def _closed(topology: Topology, listener: Listener, account: str) -> bool:
     """Tell whether POOLING=strict shuts this door to an account that it is otherwise for."""
-    return topology.settings.pooling == "strict" and door.direct and account == "app"
+    return topology.settings.pooling == "strict" and listener.direct and account == "app"
 
 
 def test_matrix_holds_every_secret(topology: Topology) -> None:
@@ -86,12 +86,14 @@ def test_matrix_holds_every_secret(topology: Topology) -> None:
     assert tried == set(topology.settings.secrets()) - {"BACKUP_KEY"}
 
 
-@pytest.mark.parametrize(("door", "account"), _rows(own=True))
-def test_right_password_enters(cluster: Cluster, door: Door, account: str) -> None:
+@pytest.mark.parametrize(("listener", "account"), _rows(own=True))
+def test_right_password_enters(cluster: Cluster, listener: Listener, account: str) -> None:
     """The refusals below are not those of a dead door."""
-    answer = _logins.knock(cluster, door, *_logins.login(cluster.settings, account))
-    expected = WELCOME.get(door.service, ENTERED)
-    assert answer.code == (NOT_ALLOWED if _closed(cluster.topology, door, account) else expected)
+    answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
+    expected = WELCOME.get(listener.service, ENTERED)
+    assert answer.code == (
+        NOT_ALLOWED if _closed(cluster.topology, listener, account) else expected
+    )
 
 
 # Patroni's own code judges the pair that it is given on its standard input, with its own file: a
@@ -121,21 +123,23 @@ def test_patroni_knows_its_password(topology: Topology, account: str, verdict: s
     assert engine.execute(container, *argv, stdin=script.encode()).strip() == verdict
 
 
-@pytest.mark.parametrize(("door", "account"), _rows(own=False))
-def test_account_is_refused_elsewhere(cluster: Cluster, door: Door, account: str) -> None:
+@pytest.mark.parametrize(("listener", "account"), _rows(own=False))
+def test_account_is_refused_elsewhere(cluster: Cluster, listener: Listener, account: str) -> None:
     """A user with its right password, at a door that is not its own."""
-    answer = _logins.knock(cluster, door, *_logins.login(cluster.settings, account))
-    _expect(answer, STRANGER[door.service])
+    answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
+    _expect(answer, STRANGER[listener.service])
 
 
-@pytest.mark.parametrize(("door", "account", "owner"), _borrowed())
-def test_password_is_nobody_else_s(cluster: Cluster, door: Door, account: str, owner: str) -> None:
+@pytest.mark.parametrize(("listener", "account", "owner"), _borrowed())
+def test_password_is_nobody_else_s(
+    cluster: Cluster, listener: Listener, account: str, owner: str
+) -> None:
     """No two doors open with the same secret: one password under another's name."""
     user, _ = _logins.login(cluster.settings, owner)
     _, password = _logins.login(cluster.settings, account)
-    answer = _logins.knock(cluster, door, user, password)
-    words = STRANGER if _closed(cluster.topology, door, owner) else WRONG
-    _expect(answer, words[door.service])
+    answer = _logins.knock(cluster, listener, user, password)
+    words = STRANGER if _closed(cluster.topology, listener, owner) else WRONG
+    _expect(answer, words[listener.service])
 
 
 def _expect(answer: Answer, words: str) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model.network.listeners import Door
+from citadelle.model.network.listeners import Listener
 from citadelle.model.topology import Topology
 from tests.security import _tls_hello
 from tests.security._matrix import every
@@ -40,32 +40,36 @@ REFUSED = {
 
 @pytest.mark.parametrize("versions", VERSIONS.values(), ids=VERSIONS)
 @every(lambda _: True)
-def test_old_version_is_refused(topology: Topology, door: Door, versions: tuple[int, ...]) -> None:
+def test_old_version_is_refused(
+    topology: Topology, listener: Listener, versions: tuple[int, ...]
+) -> None:
     """All clients are ours: nothing old to spare, no downgrade."""
-    places = door.places(topology)
+    places = listener.places(topology)
     offered = _tls_hello.hello(OLD_SUITES, *versions)
-    found = {place: _tls_hello.alert(door, place, offered) for place in places}
+    found = {place: _tls_hello.alert(listener, place, offered) for place in places}
     # pgBackRest 2.60 only lacks a suite (config/backup/agent.conf.j2).
-    bare = door.server_plane == "backup"
+    bare = listener.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
     assert set(found.values()) <= refusals
 
 
 @pytest.mark.parametrize("suite", TAKEN.values(), ids=TAKEN)
 @every(lambda _: True)
-def test_sound_suite_is_taken(topology: Topology, door: Door, suite: int) -> None:
+def test_sound_suite_is_taken(topology: Topology, listener: Listener, suite: int) -> None:
     """The same hello with a suite that is taken: refusals elsewhere are not the hello's fault."""
-    places = door.places(topology)
+    places = listener.places(topology)
     offered = _tls_hello.hello((suite,), TLS_1_3)
-    found = {place: _tls_hello.chosen(door, place, offered) for place in places}
+    found = {place: _tls_hello.chosen(listener, place, offered) for place in places}
     assert found == dict.fromkeys(places, suite)
 
 
 @pytest.mark.parametrize("suites", REFUSED.values(), ids=REFUSED)
 @every(lambda _: True)
-def test_other_suite_is_refused(topology: Topology, door: Door, suites: tuple[int, ...]) -> None:
+def test_other_suite_is_refused(
+    topology: Topology, listener: Listener, suites: tuple[int, ...]
+) -> None:
     """A client that has nothing better gets no connection rather than a weak one."""
-    places = door.places(topology)
+    places = listener.places(topology)
     offered = _tls_hello.hello(suites, TLS_1_3)
-    found = {place: _tls_hello.alert(door, place, offered) for place in places}
+    found = {place: _tls_hello.alert(listener, place, offered) for place in places}
     assert found == dict.fromkeys(places, _tls_hello.HANDSHAKE_FAILURE)

@@ -18,52 +18,54 @@ from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes import admin, logs, postgres, rest, tls
 from tests.probes.sqlstate import ENTERED
 from tests.security import _logins, _tunnel
-from tests.security._logins import DOORS, Door
+from tests.security._logins import LISTENERS, Listener
 
 WRONG = "wrong-password-of-a-test"
-DIRECT = {service: next(d for d in DOORS if d.service == service) for service in ("rw", "ro")}
-POD = Door("pod", PG[0], ("app",))
+DIRECT = {service: next(d for d in LISTENERS if d.service == service) for service in ("rw", "ro")}
+POD = Listener("pod", PG[0], ("app",))
 # How a load balancer writes that a rule of its own refused (HAProxy configuration manual, 8.5):
 # the proxy ended the session, during the request.
 BY_RULE = "PR"
 
 
-def _network(door: Door) -> str:
+def _network(listener: Listener) -> str:
     """Return the network by which the machine comes to a door."""
-    return {"pod": "pg", "rest": "pg", "etcd": "dcs"}.get(door.service, "front")
+    return {"pod": "pg", "rest": "pg", "etcd": "dcs"}.get(listener.service, "front")
 
 
-def _source(topology: Topology, door: Door) -> str:
-    return str(topology.gateway_address(_network(door)))
+def _source(topology: Topology, listener: Listener) -> str:
+    return str(topology.gateway_address(_network(listener)))
 
 
-def _judges(topology: Topology, door: Door, leader: str) -> list[str]:
+def _judges(topology: Topology, listener: Listener, leader: str) -> list[str]:
     """Return the PostgreSQL nodes that may have answered: 5001 leads to any replica."""
-    judge = {"rw": [leader], "pod": [door.node]}
-    return judge.get(door.service) or [node for node in PG if node != leader]
+    judge = {"rw": [leader], "pod": [listener.node]}
+    return judge.get(listener.service) or [node for node in PG if node != leader]
 
 
-@pytest.mark.parametrize("door", [*DIRECT.values(), POD], ids=lambda door: door.service)
-def test_postgresql_wrong_password(cluster: Cluster, leader: str, door: Door) -> None:
+@pytest.mark.parametrize("listener", [*DIRECT.values(), POD], ids=lambda listener: listener.service)
+def test_postgresql_wrong_password(cluster: Cluster, leader: str, listener: Listener) -> None:
     """PostgreSQL: who, from where; the client's address and not the load balancer's."""
     since = datetime.now(UTC)
     user, _ = _logins.login(cluster.settings, "monitoring")
-    assert _logins.knock(cluster, door, user, WRONG).code != ENTERED
+    assert _logins.knock(cluster, listener, user, WRONG).code != ENTERED
     words = f'FATAL:  password authentication failed for user "{user}"'
-    source = f" {_source(cluster.topology, door)} "
-    logs.wait(cluster.topology, _judges(cluster.topology, door, leader), since, words, source)
+    source = f" {_source(cluster.topology, listener)} "
+    logs.wait(cluster.topology, _judges(cluster.topology, listener, leader), since, words, source)
 
 
-@pytest.mark.parametrize("door", [*DIRECT.values(), POD], ids=lambda door: door.service)
+@pytest.mark.parametrize("listener", [*DIRECT.values(), POD], ids=lambda listener: listener.service)
 @pytest.mark.parametrize("account", ["postgres", "replicator"])
-def test_postgresql_rejected_role(cluster: Cluster, leader: str, door: Door, account: str) -> None:
+def test_postgresql_rejected_role(
+    cluster: Cluster, leader: str, listener: Listener, account: str
+) -> None:
     """PostgreSQL: a role that pg_hba.conf keeps out."""
     since = datetime.now(UTC)
     user, password = _logins.login(cluster.settings, account)
-    assert _logins.knock(cluster, door, user, password).code != ENTERED
-    source = _source(cluster.topology, door)
+    assert _logins.knock(cluster, listener, user, password).code != ENTERED
+    source = _source(cluster.topology, listener)
     words = f'pg_hba.conf rejects connection for host "{source}", user "{user}"'
-    logs.wait(cluster.topology, _judges(cluster.topology, door, leader), since, words)
+    logs.wait(cluster.topology, _judges(cluster.topology, listener, leader), since, words)
 
 
 def test_postgresql_claimed_address(cluster: Cluster) -> None:
@@ -100,10 +102,10 @@ def test_pgbouncer(
     """PgBouncer: a wrong password, a user that it does not let in, somebody at its console."""
     since = datetime.now(UTC)
     user, right = _logins.login(cluster.settings, account)
-    door = Door(service, PGBOUNCER[0], ())
-    answer = _logins.knock(cluster, door, user, password or right)
+    listener = Listener(service, PGBOUNCER[0], ())
+    answer = _logins.knock(cluster, listener, user, password or right)
     assert answer.words in words.split("|")
-    source = f"@{_source(cluster.topology, door)}:"
+    source = f"@{_source(cluster.topology, listener)}:"
     logs.wait(cluster.topology, [PGBOUNCER[0]], since, source, f"pooler error: {answer.words}")
 
 
@@ -157,8 +159,8 @@ def test_door_of_haproxy(topology: Topology) -> None:
 def guess(cluster: Cluster) -> str:
     """The line that etcd writes of a wrong password: who was tried."""
     since = datetime.now(UTC)
-    door = Door("etcd", ETCD[0], ())
-    assert _logins.knock(cluster, door, "root", WRONG).code == "400"
+    listener = Listener("etcd", ETCD[0], ())
+    assert _logins.knock(cluster, listener, "root", WRONG).code == "400"
     words = "invalid authentication was requested"
     return logs.wait(cluster.topology, [ETCD[0]], since, words, '"user":"root"')
 

@@ -14,7 +14,7 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import DOORS, Door, Protocol
+from citadelle.model.network.listeners import LISTENERS, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, NETWORKS
@@ -31,7 +31,7 @@ SUITES = {
     "TLS_AKE_WITH_CHACHA20_POLY1305_SHA256",
 }
 # nmap starts PostgreSQL's TLS on its registered port only: here, doors that begin with TLS.
-TLS_DOORS = [door for door in DOORS if door.protocol is Protocol.TLS]
+TLS_LISTENERS = [listener for listener in LISTENERS if listener.protocol is Protocol.TLS]
 
 # What was found at each node.
 Scan = Callable[..., dict[str, ElementTree.Element]]
@@ -53,8 +53,8 @@ def scan(cluster: Cluster) -> Scan:
     return run
 
 
-def _number(topology: Topology, door: Door) -> int:
-    return int(getattr(topology.settings, door.port.lower()))
+def _number(topology: Topology, listener: Listener) -> int:
+    return int(getattr(topology.settings, listener.port.lower()))
 
 
 def test_open_ports_are_the_doors(topology: Topology, scan: Scan) -> None:
@@ -73,7 +73,7 @@ def test_open_ports_are_the_doors(topology: Topology, scan: Scan) -> None:
         return {node: _open_ports(host) for node, host in found.items()}
 
     assert at_once(opened, NETWORKS) == {
-        network: {node: _doors(topology, node, network) for node in there}
+        network: {node: _listeners(topology, node, network) for node in there}
         for network, there in nodes.items()
     }
 
@@ -87,35 +87,45 @@ def _open_ports(host: ElementTree.Element) -> set[int]:
     }
 
 
-def _doors(topology: Topology, node: str, network: str) -> set[int]:
-    found = (door for door in DOORS if door.kind == kind_of(node) and door.network == network)
-    return {_number(topology, door) for door in found}
+def _listeners(topology: Topology, node: str, network: str) -> set[int]:
+    found = (
+        listener
+        for listener in LISTENERS
+        if listener.kind == kind_of(node) and listener.network == network
+    )
+    return {_number(topology, listener) for listener in found}
 
 
-@pytest.mark.parametrize("door", TLS_DOORS, ids=lambda door: door.name)
-def test_door_negotiates_tls_1_3_only(topology: Topology, scan: Scan, door: Door) -> None:
+@pytest.mark.parametrize("listener", TLS_LISTENERS, ids=lambda listener: listener.name)
+def test_door_negotiates_tls_1_3_only(topology: Topology, scan: Scan, listener: Listener) -> None:
     """With its own TLS, nmap gets no older version and no suite without authentication."""
-    found = _negotiated(topology, scan, door)
+    found = _negotiated(topology, scan, listener)
     versions = {node: _versions(host) for node, host in found.items()}
     suites = {node: _suites(host) for node, host in found.items()}
 
-    assert versions == {node: {"TLSv1.3"} for node in topology.of(door.kind)}
+    assert versions == {node: {"TLSv1.3"} for node in topology.of(listener.kind)}
     assert [node for node, names in suites.items() if not names or names - SUITES] == []
 
 
-def _negotiated(topology: Topology, scan: Scan, door: Door) -> dict[str, ElementTree.Element]:
+def _negotiated(
+    topology: Topology, scan: Scan, listener: Listener
+) -> dict[str, ElementTree.Element]:
     """Ask every node of a door; those that say nothing, again.
 
     A pod leaves few connections to strangers: one at a time, and a door that is slow to let go of
     the last ones still refuses the next.
     """
     # « + » for any port.
-    options = ("--max-parallelism=1", "--script=+ssl-enum-ciphers", f"-p{_number(topology, door)}")
-    found = scan(door.network, topology.of(door.kind), *options)
+    options = (
+        "--max-parallelism=1",
+        "--script=+ssl-enum-ciphers",
+        f"-p{_number(topology, listener)}",
+    )
+    found = scan(listener.network, topology.of(listener.kind), *options)
 
     def silent() -> str | None:
         if left := [node for node, host in found.items() if not _versions(host)]:
-            found.update(scan(door.network, left, *options))
+            found.update(scan(listener.network, left, *options))
         return ", ".join(node for node in left if not _versions(found[node])) or None
 
     wait_until(silent, "Réponse à nmap", ANSWER_SECONDS)

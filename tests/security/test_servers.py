@@ -11,7 +11,7 @@ import pytest
 from cryptography import x509
 
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Door
+from citadelle.model.network.listeners import Listener
 from citadelle.model.topology.certificate_specs import PLANES, certificates
 from citadelle.pki import policy
 from tests.probes.tls import inside
@@ -24,24 +24,24 @@ WRONG_AUTHORITY = [(d, plane) for d in OPEN for plane in PLANES if plane != d.se
 
 
 @every(lambda _: True)
-def test_door_shows_its_own_certificate(cluster: Cluster, door: Door) -> None:
+def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) -> None:
     """Signed by its plane, for its node, with the inventory's names and usages, nothing more."""
-    tls = _matrix.context(cluster.home, door)
-    specs = {c.name: c for c in certificates(cluster.topology) if c.plane == door.server_plane}
-    for place in door.places(cluster.topology):
-        with inside(tls, door, place) as connection:
+    tls = _matrix.context(cluster.home, listener)
+    specs = {c.name: c for c in certificates(cluster.topology) if c.plane == listener.server_plane}
+    for place in listener.places(cluster.topology):
+        with inside(tls, listener, place) as connection:
             shown = x509.load_der_x509_certificate(connection.getpeercert(binary_form=True) or b"")
-        wanted = [specs[name] for name in door.shows(cluster.topology, place.node)]
+        wanted = [specs[name] for name in listener.shows(cluster.topology, place.node)]
         assert any(not [*policy.leaf_differences(shown, spec)] for spec in wanted), place
 
 
-@pytest.mark.parametrize(("door", "plane"), WRONG_AUTHORITY, ids=named)
-def test_other_plane_does_not_vouch(cluster: Cluster, door: Door, plane: str) -> None:
+@pytest.mark.parametrize(("listener", "plane"), WRONG_AUTHORITY, ids=named)
+def test_other_plane_does_not_vouch(cluster: Cluster, listener: Listener, plane: str) -> None:
     """A client that trusts another plane alone does not speak to this door."""
     tls = ssl.create_default_context(cafile=str(cluster.home.pki / plane / "ca.crt"))
-    for place in door.places(cluster.topology):
+    for place in listener.places(cluster.topology):
         with (
             pytest.raises(ssl.SSLCertVerificationError, match=UNKNOWN),
-            inside(tls, door, place),
+            inside(tls, listener, place),
         ):
             pytest.fail(f"{place} est accepté")

@@ -18,12 +18,12 @@ from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes import postgres, sqlstate
 from tests.probes.sqlstate import CUT, ENTERED, NOT_ALLOWED
 from tests.security import _logins, _tunnel
-from tests.security._logins import DOORS, Door
+from tests.security._logins import LISTENERS, Listener
 
 pytestmark = pytest.mark.essential
 
-DIRECT = [door for door in DOORS if door.direct]
-POOLERS = [door for door in DOORS if door.service in ("pooled", "console")]
+DIRECT = [listener for listener in LISTENERS if listener.direct]
+POOLERS = [listener for listener in LISTENERS if listener.service in ("pooled", "console")]
 # libpq's parameters that a client may try to bend the judgement with.
 TRICKS: dict[str, dict[str, str]] = {
     "postgres": {"dbname": "postgres"},
@@ -44,8 +44,8 @@ NO_ENTRY = "login rejected|no authentication method is found|no such user"
 SPELLINGS = ('"{}"', "{} ", " {}", "{}\t", "+{}", "{}@app", "\\{}")
 
 
-def _show(door: Door) -> str:
-    return f"{door.service}@{door.node}"
+def _show(listener: Listener) -> str:
+    return f"{listener.service}@{listener.node}"
 
 
 def _superuser(topology: Topology) -> dict[str, str]:
@@ -54,23 +54,23 @@ def _superuser(topology: Topology) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("trick", TRICKS)
-@pytest.mark.parametrize("door", DIRECT, ids=_show)
-def test_postgresql_refuses(cluster: Cluster, door: Door, trick: str) -> None:
+@pytest.mark.parametrize("listener", DIRECT, ids=_show)
+def test_postgresql_refuses(cluster: Cluster, listener: Listener, trick: str) -> None:
     """PostgreSQL refuses by pg_hba.conf, before any password: nothing that is said changes it."""
-    shown = _logins.place(cluster, door) | _superuser(cluster.topology) | TRICKS[trick]
+    shown = _logins.place(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
     answer = sqlstate.attempt(shown)
     assert answer.code == NOT_ALLOWED
     assert "pg_hba.conf rejects" in answer.words
 
 
 @pytest.mark.parametrize("trick", [trick for trick in TRICKS if trick != "direct TLS"])
-@pytest.mark.parametrize("door", POOLERS, ids=_show)
-def test_pooler_refuses(cluster: Cluster, door: Door, trick: str) -> None:
+@pytest.mark.parametrize("listener", POOLERS, ids=_show)
+def test_pooler_refuses(cluster: Cluster, listener: Listener, trick: str) -> None:
     """PgBouncer asks him for no password, whatever the database and the options.
 
     It does not know direct TLS, and waits in silence for the 8 bytes that ask for it.
     """
-    shown = _logins.place(cluster, door) | _superuser(cluster.topology) | TRICKS[trick]
+    shown = _logins.place(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
     answer = sqlstate.attempt(shown)
     expected = "unsupported startup parameter" if "options" in TRICKS[trick] else NO_ENTRY
     assert answer.code == sqlstate.PROTOCOL_VIOLATION
@@ -78,14 +78,16 @@ def test_pooler_refuses(cluster: Cluster, door: Door, trick: str) -> None:
 
 
 @pytest.mark.parametrize("spelling", [*SPELLINGS, "upper", "capitalized"])
-@pytest.mark.parametrize("door", DIRECT[::2], ids=_show)
-def test_no_other_spelling_of_his_name_enters(cluster: Cluster, door: Door, spelling: str) -> None:
+@pytest.mark.parametrize("listener", DIRECT[::2], ids=_show)
+def test_no_other_spelling_of_his_name_enters(
+    cluster: Cluster, listener: Listener, spelling: str
+) -> None:
     """A name that pg_hba.conf's line misses would meet the lines for everybody."""
     login = _superuser(cluster.topology)
     name = login["user"]
     changed = {"upper": name.upper(), "capitalized": name.capitalize()}
     login["user"] = changed.get(spelling) or spelling.format(name)
-    answer = sqlstate.attempt(_logins.place(cluster, door) | login)
+    answer = sqlstate.attempt(_logins.place(cluster, listener) | login)
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)
 
 

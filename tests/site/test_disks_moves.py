@@ -19,7 +19,7 @@ from citadelle.clients.confined import owned
 from citadelle.clients.disk_volumes import store
 from citadelle.deploy import disk_checks, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from tests.confined import Confined, labels
 from tests.site import _loops
 from tests.unit import factory
@@ -115,7 +115,7 @@ def other(tmp_path):
 @pytest.fixture
 def bench(home, pod, one, other, monkeypatch):
     """pg1's data, filled, in the engine; `destroy` leaves nothing of them on any disk."""
-    monkeypatch.setattr(keeper, "image", lambda _cluster, machine: Located(pod, machine))
+    monkeypatch.setattr(keeper, "image", lambda _cluster, machine: LocatedName(pod, machine))
     made = Bench(home, pod)
     made.store.create("data-pg1", "", confined.labels(made.cluster()))
     try:

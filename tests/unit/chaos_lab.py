@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.lab.faults import run
-from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.judge import Answer, Judge, Sample
 from citadelle.lab.faults.outcome import Entrance, Outcome, Sight
 from citadelle.lab.load.load_plan import LoadPlan
@@ -28,7 +28,7 @@ QUIET = Entrance(lost=0, phantom=0, in_doubt=0, writes=1000, gap=0.2)
 SEEN = Sight(samples=500, acknowledged=300, dual=0)
 
 
-def nothing(_field: Field) -> None:
+def nothing(_field: FaultContext) -> None:
     """Provoke, or restore, nothing."""
 
 
@@ -46,9 +46,9 @@ def outcome(**changes: Any) -> Outcome:  # noqa: ANN401  # fields of Outcome
     return Outcome(**usual | changes)
 
 
-def field(home: Home = factory.NOWHERE) -> Field:
+def field(home: Home = factory.NOWHERE) -> FaultContext:
     """Return a field of factory's cluster; the image is not looked up."""
-    found = Field(factory.cluster(home))
+    found = FaultContext(factory.cluster(home))
     found.__dict__["image"] = "sha256:image"
     return found
 
@@ -185,6 +185,6 @@ class Lab:
         """Return an action during which the watcher is answered this."""
         return lambda *_: self.judge.add(sample)
 
-    def note(self, word: str) -> Callable[[Field], None]:
+    def note(self, word: str) -> Callable[[FaultContext], None]:
         """Return an action that only notes that it was done."""
         return lambda _field: self.journal.append(word)

@@ -14,9 +14,9 @@ from citadelle.audit.controls import CONTROLS, limits, rights
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import defaults
 from citadelle.model.network.flows import FLOWS, LOOKUPS
-from citadelle.model.network.listeners import DOORS, Door
+from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.settings import FROZEN
-from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_DOORS
+from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_LISTENERS
 from tasks import namespace
 from tests.unit import factory
 
@@ -201,7 +201,7 @@ def test_credentials() -> None:
         (
             f"`{row.secret}`",
             f"`{row.user}`",
-            " ; ".join(PASSWORD_DOORS[door] for door in row.doors),
+            " ; ".join(PASSWORD_LISTENERS[listener] for listener in row.listeners),
             ", ".join(f"`{role}`" for role in row.holders) or "personne",
         )
         for row in CREDENTIALS
@@ -252,10 +252,10 @@ def test_flows() -> None:
     assert sorted(written) == sorted(expected)
 
 
-def _door(door: Door) -> tuple[str, ...]:
-    plane = f"`{door.client_plane}`" if door.client_plane else "aucune autorité"
-    port = f"`{door.port}`" + (" sur `pool`" if door.network == "pool" else "")
-    return (port, f"`{door.server_plane}`", f"{plane}, {door.demand}", str(door.guard))
+def _listener(listener: Listener) -> tuple[str, ...]:
+    plane = f"`{listener.client_plane}`" if listener.client_plane else "aucune autorité"
+    port = f"`{listener.port}`" + (" sur `pool`" if listener.network == "pool" else "")
+    return (port, f"`{listener.server_plane}`", f"{plane}, {listener.demand}", str(listener.guard))
 
 
 def test_doors() -> None:
@@ -263,7 +263,7 @@ def test_doors() -> None:
     rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
     written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
-    assert sorted(written) == sorted(map(_door, DOORS))
+    assert sorted(written) == sorted(map(_listener, LISTENERS))
 
 
 def test_frozen_variables_are_told() -> None:

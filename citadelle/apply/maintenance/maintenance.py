@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from citadelle.apply import dispatch, readiness, vip
 from citadelle.apply.maintenance import maintenance_plan, node_maintenance
 from citadelle.apply.nodes import etcd_leader
-from citadelle.apply.nodes.node_restart import BACK_SECONDS, Roll
+from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.switchover import switchover
@@ -74,7 +74,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     return [*planner.with_unlogged(cluster, replace(found, actions=actions)).actions]
 
 
-def drain(roll: Roll, state: Maintenance, hours: int) -> None:
+def drain(roll: OperationContext, state: Maintenance, hours: int) -> None:
     """Move the service away from a machine, stop its nodes, and silence them for some hours."""
     cluster, name = roll.cluster, state.machine
     actions = plan(cluster, name)
@@ -137,7 +137,7 @@ def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> Citade
     )
 
 
-def resume(roll: Roll, state: Maintenance) -> None:
+def resume(roll: OperationContext, state: Maintenance) -> None:
     """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
     cluster, topology, name = roll.cluster, roll.cluster.topology, state.machine
     seen, actions = _starts(cluster, name)

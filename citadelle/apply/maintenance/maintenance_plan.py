@@ -27,8 +27,8 @@ REMOTE_WAIT = "chaque commit attend le site distant, jusqu'à la fin de la maint
 
 def without(topology: Topology, nodes: list[str]) -> Topology:
     """Return what is left to talk to; never to render files from."""
-    left = tuple(node for node in topology.places.nodes if node.name not in nodes)
-    return replace(topology, places=replace(topology.places, nodes=left))
+    left = tuple(node for node in topology.inventory.nodes if node.name not in nodes)
+    return replace(topology, inventory=replace(topology.inventory, nodes=left))
 
 
 def refusals(topology: Topology, machine: str) -> Iterator[str]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from citadelle.apply import bootstrap, vip
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import etcd_leader, node_restart
-from citadelle.apply.nodes.node_restart import BACK_SECONDS, Roll
+from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import Wait
@@ -30,7 +30,7 @@ DISK_SECONDS = 600
 ADVICE = "Voir « invoke status »."
 
 
-def act(roll: Roll, action: Action) -> None:
+def act(roll: OperationContext, action: Action) -> None:
     """Carry out an action of one of `KINDS`."""
     if action.kind is Kind.STOP:
         _stop(roll, action)
@@ -62,7 +62,7 @@ def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
     wait_until(missing, f"{node}, réplica synchrone", BACK_SECONDS, ADVICE)
 
 
-def _stop(roll: Roll, action: Action) -> None:
+def _stop(roll: OperationContext, action: Action) -> None:
     cluster, node = roll.cluster, action.target
     if node in action.containers:
         if node in cluster.pg:
@@ -79,7 +79,7 @@ def _stop(roll: Roll, action: Action) -> None:
         vip.wait(cluster, roll.steps)
 
 
-def _stop_balancer(roll: Roll, node: str) -> None:
+def _stop_balancer(roll: OperationContext, node: str) -> None:
     """Stop it under a pause, if a pooler of another machine goes through it."""
     topology = roll.cluster.topology
     left = maintenance_plan.without(topology, nodes_of(topology, topology.machine(node).name))

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 
 from citadelle.apply.maintenance import maintenance
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, ssh
@@ -45,7 +45,7 @@ def remaining(cluster: Cluster, only: str = "") -> list[Machine]:
     return machines
 
 
-def await_last(roll: Roll, minutes: int) -> None:
+def await_last(roll: OperationContext, minutes: int) -> None:
     """Wait for the machine that an interrupted run may have left rebooting."""
     if (state := maintenance_state.read(roll.cluster)) and state.boot:
         _await(roll, maintenance.machine(roll.cluster, state.machine), "", minutes)
@@ -55,7 +55,7 @@ def await_last(roll: Roll, minutes: int) -> None:
 class Reboot:
     """One run. ``alone`` is taken for each phase: the lock is on a machine that may reboot."""
 
-    roll: Roll
+    roll: OperationContext
     roots: Mapping[Machine, Sudo]
     alone: Callable[[], AbstractContextManager[None]]
     minutes: int
@@ -95,7 +95,7 @@ def _boot(machine: Machine) -> str:
     ]
 
 
-def _await(roll: Roll, machine: Machine, before: str, minutes: int) -> None:
+def _await(roll: OperationContext, machine: Machine, before: str, minutes: int) -> None:
     def missing() -> str | None:
         try:
             if _boot(machine) == before:

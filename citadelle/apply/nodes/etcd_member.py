@@ -96,13 +96,15 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
 
 def lead_within(cluster: Cluster) -> None:
     """Hand the leadership to a member that is described, if another one has it."""
-    client, heir = root(cluster, cluster.etcd), cluster.etcd[0]
+    client, candidate = root(cluster, cluster.etcd), cluster.etcd[0]
     number = client.call("/maintenance/status", {})["leader"]
     leader = next(member["name"] for member in members(client) if member["ID"] == number)
     if leader not in cluster.etcd:
-        client.move_leader(leader, heir)
+        client.move_leader(leader, candidate)
         wait_until(
-            lambda: None if client.member(heir).leader else leader, "Leader etcd", LEADER_SECONDS
+            lambda: None if client.member(candidate).leader else leader,
+            "Leader etcd",
+            LEADER_SECONDS,
         )
 
 

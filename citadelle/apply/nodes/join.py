@@ -126,13 +126,13 @@ def _start_copies(cluster: Cluster, steps: Steps, new: Sequence[str]) -> None:
 
 def without(cluster: Cluster, names: Sequence[str]) -> Cluster:
     """Return the cluster as if these nodes were not described."""
-    nodes = tuple(n for n in cluster.topology.places.nodes if n.name not in names)
+    nodes = tuple(n for n in cluster.topology.inventory.nodes if n.name not in names)
     return having(cluster, nodes)
 
 
 def having(cluster: Cluster, nodes: tuple[Node, ...]) -> Cluster:
     """Return the cluster as if these nodes were described, and no others."""
-    places = dataclasses.replace(cluster.topology.places, nodes=nodes)
+    places = dataclasses.replace(cluster.topology.inventory, nodes=nodes)
     return dataclasses.replace(
-        cluster, topology=dataclasses.replace(cluster.topology, places=places)
+        cluster, topology=dataclasses.replace(cluster.topology, inventory=places)
     )

@@ -9,7 +9,7 @@ from functools import partial
 from citadelle.apply import bootstrap, executor
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.nodes.join import having, without
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
@@ -47,7 +47,9 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
         if reasons := list(_reasons(whole, node)):
             raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
     confirm()
-    tell = partial(executor.run, Roll(cluster, steps), Scope(balancers_first=True), strays=True)
+    tell = partial(
+        executor.run, OperationContext(cluster, steps), Scope(balancers_first=True), strays=True
+    )
     if kind_of(node) == "etcd":
         # First: a member that is restarted could leave the leadership to this one.
         with steps.step(f"{node} : sortie du quorum"):
@@ -107,7 +109,7 @@ def _delete(whole: Cluster, node: str) -> None:
         if name in present and name not in left.container_names:
             container = whole.topology.container(name)
             # What holds a network open has nothing to save, and would not hear SIGTERM.
-            if name not in whole.topology.holders:
+            if name not in whole.topology.pause_containers:
                 engine.containers.stop(container, grace=bootstrap.STOP_SECONDS)
             engine.containers.remove(container)
     kept = delivery.volumes(left)
@@ -124,7 +126,7 @@ def _listed(cluster: Cluster, node: str) -> str | None:
 
 def _with(cluster: Cluster, name: str) -> Cluster:
     """Return the cluster as if this node were still described, where its containers are."""
-    places = cluster.topology.places
+    places = cluster.topology.inventory
     if not NODE.fullmatch(name):
         raise CitadelleError(f"« {name} » n'est pas un nom de nœud (pg4, haproxy3…).")
     if name in cluster.topology.nodes:

@@ -25,7 +25,7 @@ from citadelle.apply.plan.rollout import serving
 from citadelle.apply.switchover import pause, sessions, switchover, transactions
 from citadelle.apply.switchover.drain import HELD_SECONDS, Wait
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
-from citadelle.apply.switchover.transactions import Patience
+from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain, wait_until
@@ -54,13 +54,13 @@ IDLE_STAGE_SECONDS = 3.0
 
 
 @dataclass
-class Roll:
+class OperationContext:
     """What every step works on; ``notes`` are what clients may have noticed, in French."""
 
     cluster: Cluster
     steps: Steps = field(default_factory=Steps)
     drain_seconds: float = DRAIN_SECONDS
-    patience: Patience = field(default_factory=Patience)
+    patience: DrainTimeout = field(default_factory=DrainTimeout)
     notes: list[str] = field(default_factory=list)
 
     def note(self, held: Pause) -> None:
@@ -81,7 +81,7 @@ class Roll:
             readiness.wait_healthy(self.cluster, BACK_SECONDS)
 
 
-def restart(roll: Roll, action: Action) -> None:
+def restart(roll: OperationContext, action: Action) -> None:
     """Restart or replace containers of one node; they may still be coming back on return."""
     topology, node = roll.cluster.topology, action.target
     if not serving(topology, node) & {*action.containers}:
@@ -100,7 +100,10 @@ def restart(roll: Roll, action: Action) -> None:
 
 
 def _renew(
-    roll: Roll, action: Action, names: Sequence[str], tell: Callable[[str], None] | None = None
+    roll: OperationContext,
+    action: Action,
+    names: Sequence[str],
+    tell: Callable[[str], None] | None = None,
 ) -> None:
     """Have these run as they are defined now, and the action's among them as new processes.
 
@@ -119,12 +122,12 @@ def _renew(
     if action.kind is Kind.REPLACE:
         if tell:
             disk_moves.move(roll.cluster, action.target, tell)
-        if {*names} & {*action.containers} & {*topology.holders}:
+        if {*names} & {*action.containers} & {*topology.pause_containers}:
             _stop_joined(roll.cluster, names)
         bootstrap.start_alone(roll.cluster, names)
         after = started()
     # Restarting a holder would take the network from those that live in it.
-    wanted = {*action.containers} - {*topology.holders}
+    wanted = {*action.containers} - {*topology.pause_containers}
     rows = zip(names, containers, before, after, strict=True)
     if left := [container for name, container, was, now in rows if name in wanted and was == now]:
         engine.containers.restart(*left, grace=STOP_SECONDS)
@@ -141,7 +144,7 @@ def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
     bootstrap.stop_in_order(cluster, joined, STOP_SECONDS)
 
 
-def primary(roll: Roll, node: str) -> None:
+def primary(roll: OperationContext, node: str) -> None:
     """Restart the primary's PostgreSQL in place, while pooled clients wait; it keeps its lock."""
     cluster, patroni, balancers = roll.cluster, Patroni(roll.cluster), Routing(roll.cluster)
 
@@ -168,7 +171,7 @@ def primary(roll: Roll, node: str) -> None:
     roll.note(held)
 
 
-def _pod(roll: Roll, action: Action) -> None:
+def _pod(roll: OperationContext, action: Action) -> None:
     """A replica's pod, without readers behind it."""
     topology, steps, node = roll.cluster.topology, roll.steps, action.target
     network, database, gateway, *beside = topology.services(node)
@@ -187,7 +190,7 @@ def _pod(roll: Roll, action: Action) -> None:
         raise
 
 
-def retire_replica(roll: Roll, node: str) -> None:
+def retire_replica(roll: OperationContext, node: str) -> None:
     """Have a replica ready to stop: little to write, no readers, its gateway stopped."""
     topology = roll.cluster.topology
     with roll.steps.step(f"{node} : point de contrôle"):
@@ -197,7 +200,7 @@ def retire_replica(roll: Roll, node: str) -> None:
     _leave_reads(roll, node, topology.container(f"{node}-gw"))
 
 
-def _wait_other_reader(roll: Roll, node: str) -> None:
+def _wait_other_reader(roll: OperationContext, node: str) -> None:
     """Wait until another replica serves readers, unless the primary does as a last resort."""
     if roll.cluster.settings.haproxy_ro_primary == "secours":
         return
@@ -217,7 +220,7 @@ def _wait_other_reader(roll: Roll, node: str) -> None:
         )
 
 
-def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
+def _leave_reads(roll: OperationContext, node: str, gateway: str) -> None:
     """Stop the gateway, and hold readers until both load balancers have noticed."""
     balancers, wait = Routing(roll.cluster), Wait(roll.patience)
     try:
@@ -243,7 +246,7 @@ def _leave_reads(roll: Roll, node: str, gateway: str) -> None:
     roll.note(held)
 
 
-def _balancer(roll: Roll, action: Action) -> None:
+def _balancer(roll: OperationContext, action: Action) -> None:
     """A load balancer, between two transactions of every client."""
     balancers, node = Routing(roll.cluster), action.target
     leader = Patroni(roll.cluster).leader() or ""
@@ -261,7 +264,7 @@ def _balancer(roll: Roll, action: Action) -> None:
             _renew(roll, action, beside)
 
 
-def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> None:
+def _wait_settled(roll: OperationContext, balancers: Routing, leader: str, held: Pause) -> None:
     """Hold clients until it is right, or as long as they may be held: then it is noted."""
     try:
         wait_until(
@@ -274,7 +277,7 @@ def _wait_settled(roll: Roll, balancers: Routing, leader: str, held: Pause) -> N
         roll.notes.append(f"{error} Les clients n'ont pas attendu : ils ont pu voir des erreurs.")
 
 
-def _pooler(roll: Roll, action: Action) -> None:
+def _pooler(roll: OperationContext, action: Action) -> None:
     """A pooler, once its clients have left for the other one.
 
     PostgreSQL's protocol has no way to send a client elsewhere: `max_lifetime` of an
@@ -310,7 +313,9 @@ def _pooler(roll: Roll, action: Action) -> None:
             _renew(roll, action, topology.services(node))
 
 
-def _drain(roll: Roll, node: str, console: Connection, pause_sessions: list[Order]) -> int:
+def _drain(
+    roll: OperationContext, node: str, console: Connection, pause_sessions: list[Order]
+) -> int:
     """Wait for clients to leave, then close the idle ones; return how many are left."""
     late = left = _wait_gone(console, roll.drain_seconds)
     if late:
@@ -343,7 +348,7 @@ def _wait_gone(console: Connection, seconds: float) -> int:
     return 0
 
 
-def _last_wait(roll: Roll) -> float:
+def _last_wait(roll: OperationContext) -> float:
     """Return how long a pooler's last transactions may take, in seconds."""
     patience = roll.patience
     most = patience.wait if patience.terminate_after is None else patience.terminate_after
@@ -351,7 +356,7 @@ def _last_wait(roll: Roll) -> float:
     return max(PAUSE_SECONDS, min(most, HELD_SECONDS))
 
 
-def _cut(roll: Roll, node: str, left: int, waiting: list[Order]) -> None:
+def _cut(roll: OperationContext, node: str, left: int, waiting: list[Order]) -> None:
     """Let transactions end before connections are closed; say what clients will see."""
     late = pgbouncer.give(waiting, _last_wait(roll))
     how = "peut-être dans une transaction" if late else "entre deux transactions"

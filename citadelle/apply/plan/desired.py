@@ -42,7 +42,7 @@ class Desired:
 def of(cluster: Cluster, edition: str | None = None) -> Desired:
     """Return it, with the images of an edition; nothing is asked of the cluster."""
     topology = cluster.topology
-    contents = {c: delivery.files(cluster, c) for c in topology.readers}
+    contents = {c: delivery.files(cluster, c) for c in topology.consumers}
     startup = {c.name: delivery.startup_digest(c.role, found) for c, found in contents.items()}
     environment = compose.wanted(cluster) | {"IMAGE_TAG": images.tag(topology, edition)}
     files = {c.name: found for c, found in contents.items()}

@@ -145,7 +145,7 @@ def _undelivered(desired: Desired, observed: Observed, reader: str) -> set[str]:
 
 
 def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
-    for reader in desired.topology.readers:
+    for reader in desired.topology.consumers:
         if desired.topology.machine(reader.node).name in observed.health.silent:
             continue
         if paths := tuple(sorted(_undelivered(desired, observed, reader.name))):

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 from citadelle.apply.switchover import transactions
-from citadelle.apply.switchover.transactions import LONG_SECONDS, Patience, Transaction
+from citadelle.apply.switchover.transactions import LONG_SECONDS, DrainTimeout, Transaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import console, plain
@@ -40,7 +40,7 @@ HELD_SECONDS = 25.0
 class Wait:
     """What comes before a pause."""
 
-    patience: Patience = field(default_factory=Patience)
+    patience: DrainTimeout = field(default_factory=DrainTimeout)
     # The primary stops: its direct transactions are waited for too, its session entries drained.
     direct: bool = False
     # What must just have been done when clients are held.

@@ -21,7 +21,7 @@ from citadelle.apply.nodes import etcd_leader
 from citadelle.apply.switchover import pause, unlogged
 from citadelle.apply.switchover.drain import Wait
 from citadelle.apply.switchover.pause import Pause
-from citadelle.apply.switchover.transactions import Patience
+from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, size
@@ -79,7 +79,7 @@ class Switchover:
 
 
 def run(
-    cluster: Cluster, steps: Steps, target: str = "", patience: Patience | None = None
+    cluster: Cluster, steps: Steps, target: str = "", patience: DrainTimeout | None = None
 ) -> Switchover:
     """Hand over to the target, or to the synchronous standby.
 
@@ -93,7 +93,7 @@ def run(
         plan = prepare(cluster, target, end_readers=True)
     if emptied := unlogged.warning(cluster.topology, plan.leader):
         console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
-    wait = Wait(patience or Patience(), direct=True, prepare=partial(_ready, cluster, plan))
+    wait = Wait(patience or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan))
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)

@@ -38,7 +38,7 @@ WHERE (pid, extract(epoch FROM xact_start)) IN ({});
 
 
 @dataclass(frozen=True)
-class Patience:
+class DrainTimeout:
     """How long they are waited for, in seconds, and after how long they are ended, if ever."""
 
     wait: float = WAIT_SECONDS
@@ -94,7 +94,7 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
     return find
 
 
-def await_overflowed(cluster: Cluster, node: str, patience: Patience) -> None:
+def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> None:
     """Wait for the transactions that would keep a restarted replica closed, or end them.
 
     Raises:

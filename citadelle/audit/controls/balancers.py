@@ -176,7 +176,7 @@ def _admin_page(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.haproxy, faults), good, command)
 
 
-def _door(cluster: Cluster) -> Finding:
+def _listener(cluster: Cluster) -> Finding:
     s = cluster.settings
     packet = startup(s.app_user, s.app_database)
 
@@ -218,6 +218,6 @@ CONTROLS = (
     Control("HA-03", "TLS 1.3 seulement, dans les deux sens", (), _minimum),
     Control("HA-04", "Sockets privées, statistiques en lecture seule", (), _stats_socket),
     Control("HA-05", "Page d'administration fermée et en lecture seule", (), _admin_page),
-    Control("HA-06", "Un démarrage en clair s'arrête à HAProxy", (), _door),
+    Control("HA-06", "Un démarrage en clair s'arrête à HAProxy", (), _listener),
     Control("HA-07", "HAProxy corrigé, sur une branche qui l'est encore", (), _version),
 )

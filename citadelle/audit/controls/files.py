@@ -26,7 +26,7 @@ from citadelle.deploy import delivery, images, secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.credentials import LENT, held_by
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from citadelle.model.topology.roles import Container, reader
 from citadelle.pki.site import folder
 
@@ -66,7 +66,7 @@ Delivered = dict[str, tuple[File, ...]]
 @once
 def delivered(cluster: Cluster) -> Delivered:
     """Return everything that each reader's volume holds, by the reader's name."""
-    names = [container.name for container in cluster.topology.readers]
+    names = [container.name for container in cluster.topology.consumers]
     found = []
     for volumes in _by_machine(cluster, [f"conf-{name}" for name in names]):
         argv = _reader(cluster, volumes, "tar", "-C", "/volumes", "-c", ".")
@@ -75,7 +75,7 @@ def delivered(cluster: Cluster) -> Delivered:
     return {name: tuple(_below(f"./conf-{name}", found)) for name in names}
 
 
-def _by_machine(cluster: Cluster, volumes: Sequence[str]) -> list[list[Located]]:
+def _by_machine(cluster: Cluster, volumes: Sequence[str]) -> list[list[LocatedName]]:
     """Return the volumes' full names, those of one machine together."""
     full = [delivery.volume(cluster.topology, volume) for volume in volumes]
     return [
@@ -109,7 +109,7 @@ def in_data(cluster: Cluster) -> tuple[secret_scan.Hit, ...]:
     return tuple(sorted(hit for hits in found for hit in hits))
 
 
-def _hits(cluster: Cluster, volumes: Sequence[Located]) -> set[secret_scan.Hit]:
+def _hits(cluster: Cluster, volumes: Sequence[LocatedName]) -> set[secret_scan.Hit]:
     needles = secret_scan.of_cluster(cluster)
     argv = _reader(cluster, volumes, "sh", "-c", SEARCH)
     hits = set()
@@ -127,7 +127,7 @@ def _hits(cluster: Cluster, volumes: Sequence[Located]) -> set[secret_scan.Hit]:
 
 
 def _reader(
-    cluster: Cluster, volumes: Sequence[Located], program: str, *arguments: str
+    cluster: Cluster, volumes: Sequence[LocatedName], program: str, *arguments: str
 ) -> list[str]:
     """Return the command line of a container that reads volumes, and can do nothing else."""
     machine, start = volumes[0].machine, f"{cluster.name}_"
@@ -138,7 +138,7 @@ def _reader(
     mounts += [
         Volume(v, f"/volumes/{v.removeprefix(start)}", read_only=True, bare=True) for v in volumes
     ]
-    image, rights = Located(images.name(cluster.topology, "pod"), machine), ["DAC_READ_SEARCH"]
+    image, rights = LocatedName(images.name(cluster.topology, "pod"), machine), ["DAC_READ_SEARCH"]
     reader = Confined(
         image,
         user=0,

@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import DOORS, Demand, Door, Place, Protocol
+from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Place, Protocol
 from citadelle.model.topology import Topology
 from citadelle.pki import trust_file
 
@@ -37,36 +37,38 @@ Shown = tuple[str, str]
 class Entrance:
     """One address of one door."""
 
-    door: Door
+    listener: Listener
     place: Place
 
     def __str__(self) -> str:
         place = self.place
-        return f"{place.node}, port « {self.door.name} » ({place.host}:{place.port})"
+        return f"{place.node}, port « {self.listener.name} » ({place.host}:{place.port})"
 
 
 def entrances(topology: Topology) -> tuple[Entrance, ...]:
     """Return every address of every door that answers the operator's machine."""
-    doors = (door for door in DOORS if door.sources is None)
-    return tuple(Entrance(door, place) for door in doors for place in door.places(topology))
+    found = (listener for listener in LISTENERS if listener.sources is None)
+    return tuple(
+        Entrance(listener, place) for listener in found for place in listener.places(topology)
+    )
 
 
 def mutual(topology: Topology) -> tuple[Entrance, ...]:
     """Return the addresses of the doors that want a client certificate."""
-    return tuple(e for e in entrances(topology) if e.door.demand is Demand.REQUIRED)
+    return tuple(e for e in entrances(topology) if e.listener.demand is Demand.REQUIRED)
 
 
-def own(topology: Topology, door: Door) -> Shown | None:
+def own(topology: Topology, listener: Listener) -> Shown | None:
     """Return a certificate that a door serves, the operator's if it is one; None: it asks none."""
-    served = door.served(topology)
-    if door.client_plane is None or not served:
+    served = listener.served(topology)
+    if listener.client_plane is None or not served:
         return None
-    return door.client_plane, OPERATOR if OPERATOR in served else served[0]
+    return listener.client_plane, OPERATOR if OPERATOR in served else served[0]
 
 
-def context(cluster: Cluster, door: Door, shown: Shown | None) -> ssl.SSLContext:
+def context(cluster: Cluster, listener: Listener, shown: Shown | None) -> ssl.SSLContext:
     """Return a TLS 1.3 context that trusts a door's authority and shows any certificate."""
-    tls = https.context(cluster.home, door.server_plane, None)
+    tls = https.context(cluster.home, listener.server_plane, None)
     if shown:
         stem = cluster.home.pki.joinpath(*shown)
         tls.load_cert_chain(f"{stem}.crt", f"{stem}.key")
@@ -82,7 +84,7 @@ def session(entrance: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
     """
     place = entrance.place
     with https.connection(place.host, place.port, ANSWER_SECONDS) as raw:
-        if entrance.door.protocol is Protocol.POSTGRES:
+        if entrance.listener.protocol is Protocol.POSTGRES:
             raw.sendall(SSL_REQUEST)
             if raw.recv(1) != SSL_ACCEPTED:
                 raise ConnectionError("TLS refusé à la négociation de PostgreSQL")
@@ -125,11 +127,11 @@ def startup(user: str, database: str) -> bytes:
 
 def tls_command(cluster: Cluster, entrance: Entrance, option: str, shown: Shown | None) -> str:
     """Return how an auditor does the same handshake."""
-    door, place = entrance.door, entrance.place
+    listener, place = entrance.listener, entrance.place
     pki = cluster.home.pki.relative_to(cluster.home.path)
     words = [f"openssl s_client -connect {place.host}:{place.port} -servername {place.node}"]
-    words += ["-starttls postgres"] if door.protocol is Protocol.POSTGRES else []
-    trusted = trust_file(cluster.home, door.server_plane).relative_to(cluster.home.path)
+    words += ["-starttls postgres"] if listener.protocol is Protocol.POSTGRES else []
+    trusted = trust_file(cluster.home, listener.server_plane).relative_to(cluster.home.path)
     words += [option, f"-CAfile {trusted}"]
     words += ["-partial_chain"] if trusted.stem != "ca" else []
     if shown:

@@ -143,7 +143,9 @@ def _history(cluster: Cluster) -> Finding:
 def _holders(cluster: Cluster) -> Finding:
     needles = secret_scan.of_settings(cluster.settings)
     found = files.delivered(cluster)
-    faults = (f for r in cluster.topology.readers for f in files.misheld(r, found[r.name], needles))
+    faults = (
+        f for r in cluster.topology.consumers for f in files.misheld(r, found[r.name], needles)
+    )
     good = f"{len(found)} volumes : chaque secret chez ses seuls détenteurs (credentials.py)"
     return judged(faults, good, _volumes(cluster))
 
@@ -158,7 +160,7 @@ def _modes(cluster: Cluster) -> Finding:
     found = files.delivered(cluster)
 
     def faults() -> Iterator[str]:
-        for r in cluster.topology.readers:
+        for r in cluster.topology.consumers:
             listed = {*delivery.files(cluster, r)}
             yield from files.misplaced(r, found[r.name], listed)
 
@@ -171,7 +173,7 @@ def _contents(cluster: Cluster) -> Finding:
     found = files.delivered(cluster)
 
     def faults() -> Iterator[str]:
-        for r in cluster.topology.readers:
+        for r in cluster.topology.consumers:
             expected = delivery.files(cluster, r)
             yield from files.altered(r, found[r.name], expected)
         # Made for other files: what the volume holds now is not what the process read.
@@ -201,7 +203,7 @@ def _authority_keys(cluster: Cluster) -> Finding:
 
 def _volumes(cluster: Cluster) -> str:
     """Return how an auditor sees a volume himself."""
-    volume = f"{cluster.name}_conf-{cluster.topology.readers[0].name}"
+    volume = f"{cluster.name}_conf-{cluster.topology.consumers[0].name}"
     mount = f"--volume={volume}:/v:ro"
     return f"docker run --rm --network=none --user=0 {mount} IMAGE find /v -ls"
 

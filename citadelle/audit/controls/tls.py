@@ -16,7 +16,7 @@ from citadelle.audit.controls.probes import Entrance, Shown
 from citadelle.audit.reads import everywhere, inside, inside_command, judged, once
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import client_tls
-from citadelle.model.network.listeners import DOORS, Demand, Door, Protocol
+from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.inventory import kind_of
@@ -43,7 +43,9 @@ LOOPBACK = {
 @once
 def _negotiated(cluster: Cluster, entrance: Entrance) -> tuple[str, str, bytes]:
     """Return the version, the suite and the certificate (DER) that a door gives."""
-    tls = probes.context(cluster, entrance.door, probes.own(cluster.topology, entrance.door))
+    tls = probes.context(
+        cluster, entrance.listener, probes.own(cluster.topology, entrance.listener)
+    )
     with probes.session(entrance, tls) as found:
         suite = cast("tuple[str, str, int]", found.cipher())[0]
         return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
@@ -51,7 +53,9 @@ def _negotiated(cluster: Cluster, entrance: Entrance) -> tuple[str, str, bytes]:
 
 def _old(cluster: Cluster, entrance: Entrance, suites: str = "ALL") -> ssl.SSLContext:
     """Return a context that offers what is older than 1.3, and nothing newer."""
-    tls = probes.context(cluster, entrance.door, probes.own(cluster.topology, entrance.door))
+    tls = probes.context(
+        cluster, entrance.listener, probes.own(cluster.topology, entrance.listener)
+    )
     tls.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     tls.maximum_version = ssl.TLSVersion.TLSv1_2
     # OpenSSL's level 1 would not offer 1.0 and 1.1.
@@ -66,7 +70,7 @@ def _all(cluster: Cluster) -> tuple[Entrance, ...]:
 def _command(cluster: Cluster, option: str) -> str:
     """Return how an auditor does one of these handshakes at the first door."""
     first = _all(cluster)[0]
-    return probes.tls_command(cluster, first, option, probes.own(cluster.topology, first.door))
+    return probes.tls_command(cluster, first, option, probes.own(cluster.topology, first.listener))
 
 
 def _modern(cluster: Cluster) -> Finding:
@@ -81,19 +85,19 @@ def _modern(cluster: Cluster) -> Finding:
     return judged(faults, good, _command(cluster, "-tls1_3"))
 
 
-def _refusal(door: Door) -> str:
+def _refusal(listener: Listener) -> str:
     """Return what a door says to TLS 1.2; pgBackRest 2.60 only lacks its suites."""
-    bare = door.server_plane == "backup"
+    bare = listener.server_plane == "backup"
     return "PROTOCOL_VERSION|HANDSHAKE_FAILURE" if bare else "PROTOCOL_VERSION"
 
 
 def _no_downgrade(cluster: Cluster) -> Finding:
-    strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.door))
+    strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.listener))
     found = {entrance: probes.refusal(entrance, _old(cluster, entrance)) for entrance in strict}
     faults = [
         f"{entrance} : {reason or 'accepté'}"
         for entrance, reason in found.items()
-        if not re.search(_refusal(entrance.door), reason)
+        if not re.search(_refusal(entrance.listener), reason)
     ]
     good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
     if client_tls.is_lowered(cluster.settings):
@@ -105,7 +109,7 @@ def _old_clients(cluster: Cluster) -> Finding:
     """Offer the strong suites of TLS 1.2, then all the others, where .env lets it in."""
     if not client_tls.is_lowered(cluster.settings):
         return judged([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
-    found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.door)]
+    found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.listener)]
     # TLS 1.0 and 1.1 have no other suites than these.
     weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.SUITES)))
 
@@ -136,7 +140,7 @@ def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
 
 def _without_certificate(cluster: Cluster) -> Finding:
     found = probes.mutual(cluster.topology)
-    contexts = {entrance: probes.context(cluster, entrance.door, None) for entrance in found}
+    contexts = {entrance: probes.context(cluster, entrance.listener, None) for entrance in found}
     good = f"{len(found)} ports internes : alerte certificate_required"
     command = probes.tls_command(cluster, found[0], "-tls1_3", None)
     return judged(_taken(contexts, "REQUIRED"), good, command)
@@ -144,8 +148,8 @@ def _without_certificate(cluster: Cluster) -> Finding:
 
 def _strangers(topology: Topology) -> list[Shown]:
     """Return a certificate of each plane that a door asks for: at another's, it is a stranger's."""
-    doors = (door for door in DOORS if door.demand is Demand.REQUIRED)
-    return [shown for door in doors if (shown := probes.own(topology, door))]
+    listeners = (listener for listener in LISTENERS if listener.demand is Demand.REQUIRED)
+    return [shown for listener in listeners if (shown := probes.own(topology, listener))]
 
 
 def _other_planes(cluster: Cluster) -> Finding:
@@ -153,15 +157,15 @@ def _other_planes(cluster: Cluster) -> Finding:
     faults: list[str] = []
     strangers = _strangers(cluster.topology)
     for shown in strangers:
-        elsewhere = [e for e in found if e.door.client_plane != shown[0]]
+        elsewhere = [e for e in found if e.listener.client_plane != shown[0]]
         contexts = {
-            entrance: probes.context(cluster, entrance.door, shown) for entrance in elsewhere
+            entrance: probes.context(cluster, entrance.listener, shown) for entrance in elsewhere
         }
         faults += _taken(contexts, "UNKNOWN_CA|BAD_CERTIFICATE")
     good = (
         f"{len(found)} ports × certificats des autres autorités : tous refusés par une alerte TLS"
     )
-    stranger = next(shown for shown in strangers if shown[0] != found[0].door.client_plane)
+    stranger = next(shown for shown in strangers if shown[0] != found[0].listener.client_plane)
     return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", stranger))
 
 
@@ -182,10 +186,10 @@ def _served(cluster: Cluster) -> Finding:
 
     def faults() -> Iterator[str]:
         for entrance in _all(cluster):
-            door, served = entrance.door, _negotiated(cluster, entrance)[2]
+            listener, served = entrance.listener, _negotiated(cluster, entrance)[2]
             wanted = [
-                (door.server_plane, name)
-                for name in door.shows(cluster.topology, entrance.place.node)
+                (listener.server_plane, name)
+                for name in listener.shows(cluster.topology, entrance.place.node)
             ]
             if served not in map(inventory.get, wanted):
                 yield f"{entrance} : certificat autre que celui de l'inventaire"
@@ -195,7 +199,7 @@ def _served(cluster: Cluster) -> Finding:
 
 
 def _clear(cluster: Cluster) -> Finding:
-    found = [e for e in _all(cluster) if e.door.protocol is Protocol.TLS]
+    found = [e for e in _all(cluster) if e.listener.protocol is Protocol.TLS]
 
     def faults() -> Iterator[str]:
         for entrance in found:
@@ -229,10 +233,10 @@ def _ports(cluster: Cluster) -> Finding:
 def expected_ports(cluster: Cluster) -> dict[str, frozenset[tuple[str, int]]]:
     """Return the addresses and ports that each node listens on, and no other."""
     found = {node: set(_loopback(cluster, kind_of(node))) for node in cluster.topology.nodes}
-    for door in DOORS:
-        for place in door.places(cluster.topology):
+    for listener in LISTENERS:
+        for place in listener.places(cluster.topology):
             # Published ports are the machine's, not the node's.
-            if ip_address(place.host) in cluster.topology.subnets[door.network]:
+            if ip_address(place.host) in cluster.topology.subnets[listener.network]:
                 found[place.node].add((place.host, place.port))
     return {name: frozenset(places) for name, places in found.items()}
 
@@ -248,16 +252,16 @@ def _bounded(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
         rules = inside(cluster, name, *RULES)
         node = name.removesuffix("-net")
-        for door in (door for door in DOORS if door.kind == kind_of(node)):
-            port = getattr(cluster.settings, door.port.lower())
+        for listener in (listener for listener in LISTENERS if listener.kind == kind_of(node)):
+            port = getattr(cluster.settings, listener.port.lower())
             if not re.search(rf"tcp dport {port} .*ct count over \d", rules):
                 yield f"port {port} sans borne : un flot muet le fermerait aux autres"
 
-    good = f"{', '.join(cluster.topology.holders)} : chaque port est borné"
+    good = f"{', '.join(cluster.topology.pause_containers)} : chaque port est borné"
     return judged(
-        everywhere(cluster.topology.holders, faults),
+        everywhere(cluster.topology.pause_containers, faults),
         good,
-        inside_command(cluster, cluster.topology.holders[0], *RULES),
+        inside_command(cluster, cluster.topology.pause_containers[0], *RULES),
     )
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 # What a failed command said, at most; the rest is in the component's own log.
 ERROR_LINES = 8
@@ -69,7 +69,7 @@ def labels(ours: Mapping[str, str]) -> list[str]:
 
 def _machines(argv: Iterable[str]) -> list[Machine]:
     """Return the machines of what a command line names, each once; this one if it names nothing."""
-    return list(dict.fromkeys(w.machine for w in argv if isinstance(w, Located))) or [HERE]
+    return list(dict.fromkeys(w.machine for w in argv if isinstance(w, LocatedName))) or [HERE]
 
 
 def docker(
@@ -89,7 +89,7 @@ def docker(
     if on is None and len(machines := _machines(argv)) > 1:
 
         def part(machine: Machine) -> str:
-            own = [w for w in argv if not isinstance(w, Located) or w.machine == machine]
+            own = [w for w in argv if not isinstance(w, LocatedName) or w.machine == machine]
             return docker(*own, stdin=stdin, seconds=seconds, aloud=aloud)
 
         return "".join(hosts.each(machines, part).values())

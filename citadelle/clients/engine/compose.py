@@ -13,7 +13,7 @@ import yaml
 
 from citadelle.base import files
 from citadelle.clients.engine import api, cli, containers, hosts, images, podman, system
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 # It recreates or stops containers; PostgreSQL alone may take a minute to stop.
 SECONDS = 300
@@ -59,7 +59,9 @@ class Project:
             if hosts.is_podman(machine):
                 model = self._model(machine)["services"]
                 for service in own[machine]:
-                    containers.ensure_stopped(Located(model[service]["container_name"], machine))
+                    containers.ensure_stopped(
+                        LocatedName(model[service]["container_name"], machine)
+                    )
 
         hosts.each(own, there)
 
@@ -141,10 +143,12 @@ def _remove_outdated(model: api.Json, asked: Sequence[str], *, alone: bool) -> l
     wanted = {*asked, *(() if alone else (_holder(services[name]) for name in asked))} - {""}
     known = images.identifiers(f"{model['name']}/*", machine)
     outdated = []
-    for one in containers.find(*(Located(services[n]["container_name"], machine) for n in wanted)):
+    for one in containers.find(
+        *(LocatedName(services[n]["container_name"], machine) for n in wanted)
+    ):
         service = services[one.service]
         # Without its image, nothing would replace it.
-        image = known.get(service["image"]) or images.get(Located(service["image"], machine)).id
+        image = known.get(service["image"]) or images.get(LocatedName(service["image"], machine)).id
         definition = api.own_labels(service["labels"])["definition"]
         if (one.image_id, one.labels.get("definition")) != (image, definition):
             outdated.append(one)

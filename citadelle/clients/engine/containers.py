@@ -12,7 +12,7 @@ from typing import NamedTuple
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 NEVER = datetime.min.replace(tzinfo=UTC)
 # For what does not wait for a program: an engine that takes longer must not delay a failover.
@@ -72,10 +72,10 @@ def parse(found: api.Json, machine: Machine = HERE) -> Container:
     mode, _, holder = host["NetworkMode"].partition(":")
     form, *test = (config.get("Healthcheck") or {}).get("Test") or ["NONE"]
     return Container(
-        name=Located(found["Name"].lstrip("/"), machine),
+        name=LocatedName(found["Name"].lstrip("/"), machine),
         id=found["Id"],
-        image=Located(images.short(config["Image"]), machine),
-        image_id=Located(found["Image"], machine),
+        image=LocatedName(images.short(config["Image"]), machine),
+        image_id=LocatedName(found["Image"], machine),
         labels=api.own_labels(labels),
         service=labels.get("com.docker.compose.service", ""),
         lasting=labels.get("com.docker.compose.oneoff") == "False",
@@ -104,10 +104,10 @@ def ports(bindings: api.Json | None) -> tuple[Port, ...]:
     return tuple(Port(inner, one["HostIp"], one["HostPort"]) for inner, one in rows)
 
 
-def named(rows: Iterable[api.Json], machine: Machine) -> list[Located]:
+def named(rows: Iterable[api.Json], machine: Machine) -> list[LocatedName]:
     """Return the names in a list of the API; one that is being removed may have lost its own."""
     return [
-        Located(min(row["Names"], key=len).lstrip("/"), machine) for row in rows if row["Names"]
+        LocatedName(min(row["Names"], key=len).lstrip("/"), machine) for row in rows if row["Names"]
     ]
 
 

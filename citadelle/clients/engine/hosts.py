@@ -11,14 +11,14 @@ from typing import TypeVar
 
 from citadelle.clients import tunnel
 from citadelle.clients.engine import proxies
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 Found = TypeVar("Found")
 
 
 def where(word: str) -> Machine:
     """Return the machine that has what a word names; this one if the word does not know."""
-    return word.machine if isinstance(word, Located) else HERE
+    return word.machine if isinstance(word, LocatedName) else HERE
 
 
 def each(machines: Iterable[Machine], work: Callable[[Machine], Found]) -> dict[Machine, Found]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from citadelle.clients.engine import api, cli, hosts, proxies
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 # A gigabyte by a line of 10 Mbit/s; a build on a slow machine with a slow mirror.
 SECONDS = 1800
@@ -79,7 +79,7 @@ def identifiers(repository: str = "", machine: Machine = HERE) -> dict[str, str]
         api.listed("image", machine, {}, reference=asked), key=lambda row: -row["Created"]
     )
     return {
-        Located(name, machine): Located(row["Id"], machine)
+        LocatedName(name, machine): LocatedName(row["Id"], machine)
         for row in rows
         for name in tags(row, machine)
         if fnmatchcase(name, f"{repository or '*'}:*")
@@ -185,5 +185,5 @@ def load_command(machine: Machine) -> list[str]:
 def rename_loaded(said: str, machine: Machine) -> None:
     """Give their own names to the images that Podman has saved and Docker has loaded."""
     for name in () if hosts.is_podman(machine) else re.findall(rf"image: ({LOCALHOST}\S+)", said):
-        tag(Located(name, machine), short(name))
-        remove(Located(name, machine))
+        tag(LocatedName(name, machine), short(name))
+        remove(LocatedName(name, machine))

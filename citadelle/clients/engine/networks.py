@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from citadelle.clients.engine import api, cli, hosts, podman
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ def parse(row: api.Json, machine: Machine = HERE) -> Network:
         )
         closed = bridge.startswith(podman.CLOSED)
     return Network(
-        name=Located(row["Name"], machine),
+        name=LocatedName(row["Name"], machine),
         labels=api.own_labels(row["Labels"]),
         driver=row["Driver"],
         bridge=bridge,

@@ -7,19 +7,21 @@ from collections.abc import Iterable
 from itertools import chain
 
 from citadelle.clients.engine import api, containers, hosts, images, networks, volumes
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 
 def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None) -> list[str]:
     """Return the names of the objects of a kind that carry all labels (None: any value), sorted."""
 
-    def listed(machine: Machine) -> set[Located]:
+    def listed(machine: Machine) -> set[LocatedName]:
         rows = api.listed(kind, machine, labels)
         if kind == "image":
-            return {Located(name, machine) for row in rows for name in images.tags(row, machine)}
+            return {
+                LocatedName(name, machine) for row in rows for name in images.tags(row, machine)
+            }
         if kind == "container":
             return {*containers.named(rows, machine)}
-        return {Located(row["Name"], machine) for row in rows}
+        return {LocatedName(row["Name"], machine) for row in rows}
 
     return sorted(chain.from_iterable(hosts.each(machines, listed).values()))
 

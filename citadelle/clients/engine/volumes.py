@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from citadelle.clients.engine import api, cli, hosts, podman
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.machine import LocatedName, Machine
 
 # To delete the files of terabytes.
 REMOVE_SECONDS = 24 * 3600
@@ -25,7 +25,9 @@ class Volume:
 
 def _parse(row: api.Json, machine: Machine) -> Volume:
     labels, options = api.own_labels(row["Labels"]), podman.without_owner(row["Options"] or {})
-    return Volume(Located(row["Name"], machine), labels, row["Driver"], options, row["Mountpoint"])
+    return Volume(
+        LocatedName(row["Name"], machine), labels, row["Driver"], options, row["Mountpoint"]
+    )
 
 
 def find(machine: Machine, **labels: str) -> list[Volume]:

@@ -97,7 +97,7 @@ def internal(s: Settings, role: str) -> bool:
 
 
 @dataclass
-class Filling:
+class LoadJob:
     """One load.
 
     With ``same_roles``, roles that exist here own what they owned. Otherwise the dump gets no hold

@@ -12,7 +12,7 @@ from citadelle.databases import comparison, declared, extensions, role_settings
 from citadelle.databases.dump import dump_survey, transfer
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Statement
-from citadelle.databases.dump.load_job import NOT_LOADED, Filling, Lines, Outcome, Tell
+from citadelle.databases.dump.load_job import NOT_LOADED, Lines, LoadJob, Outcome, Tell
 from citadelle.databases.dump.loader import LOADER, REPLACED
 from citadelle.databases.source import Source
 from citadelle.deploy import render
@@ -109,7 +109,7 @@ def announced(topology: Topology, leader: str, target: Database, survey: Survey)
     yield from comparison.collations(survey.collations, here["ENCODING"])
 
 
-def load(work: Filling, sql: Lines, tell: Tell) -> Outcome:
+def load(work: LoadJob, sql: Lines, tell: Tell) -> Outcome:
     """Create a database from a dump; one that is there, and empty, is replaced at the end.
 
     Raises:
@@ -137,14 +137,14 @@ def load(work: Filling, sql: Lines, tell: Tell) -> Outcome:
     return outcome
 
 
-def _trace(work: Filling) -> None:
+def _trace(work: LoadJob) -> None:
     """Trace a declared database's tables now: its accounts enter as soon as it has its name."""
     if work.target.audited:
         s, there = work.topology.settings, replace(work.target, name=LOADER)
         work.sql(render.template("postgresql/base.sql.j2", s=s, d=there, settings=""))
 
 
-def _replace(work: Filling) -> None:
+def _replace(work: LoadJob) -> None:
     """Exchange the two; nobody writes in the former between the last look and its end."""
     topology, leader, one = work.topology, work.leader, work.target
     name, reader = identifier(one.name), suffixed(one.owner, READER)

@@ -17,7 +17,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import declared, role_settings
 from citadelle.databases.dump import reader
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.load_job import Filling, Outcome, Tell
+from citadelle.databases.dump.load_job import LoadJob, Outcome, Tell
 from citadelle.databases.dump.loader import LOADER
 from citadelle.databases.source import Source
 from citadelle.model.catalog import Database
@@ -89,7 +89,7 @@ def copy(
             settings = survey.inventory.settings
             settings[former] = role_settings.parsed(setconfig) | settings.get(former, {})
     same = apart_from is None
-    work = Filling(
+    work = LoadJob(
         topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
     )
     work.command = command

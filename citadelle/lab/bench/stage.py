@@ -73,8 +73,8 @@ def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
         engine.execute(name, "sh", "-c", f"cat > {CONFIGURATION}", stdin=text.encode())
         engine.spawn(name, "haproxy", "-db", "-f", CONFIGURATION)
         address = engine.containers.get(name).addresses[f"{cluster.name}_front"]
-        door = f"TCP:{address}:{cluster.settings.haproxy_rw_port},retry=100,interval=0.1"
-        engine.execute(name, "socat", "-u", "/dev/null", door, seconds=START_SECONDS)
+        listener = f"TCP:{address}:{cluster.settings.haproxy_rw_port},retry=100,interval=0.1"
+        engine.execute(name, "socat", "-u", "/dev/null", listener, seconds=START_SECONDS)
         yield address
     finally:
         engine.containers.remove(name)

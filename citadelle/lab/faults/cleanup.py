@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import containers, cuts
 from citadelle.lab.faults.catalogue import etcd, pressure, stalls, storage
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.model.cluster import Cluster
 
 
@@ -29,23 +29,23 @@ def everything(cluster: Cluster) -> list[str]:
     return problems
 
 
-def _places(cluster: Cluster) -> Iterator[tuple[Callable[[Field], None], Field]]:
+def _places(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], FaultContext]]:
     """Yield each undoing with one place to look at, in an order that lets the next succeed."""
     for node in cluster.topology.nodes:
-        field = Field(cluster)
+        field = FaultContext(cluster)
         field.cut = {node}
         yield cuts.heal, field
     for name in containers.order(cluster.topology):
-        field = Field(cluster)
+        field = FaultContext(cluster)
         field.touched, field.frozen = {name}, {name} & set(cluster.pg)
         yield containers.revive, field
     for node in cluster.etcd:
-        field = Field(cluster)
+        field = FaultContext(cluster)
         field.wiped = {node}
         yield etcd.rejoin, field
     for node in cluster.pg:
-        field = Field(cluster)
+        field = FaultContext(cluster)
         field.limited, field.touched = {node}, {node}
         yield stalls.unblock, field
         yield storage.free, field
-    yield pressure.calm, Field(cluster)
+    yield pressure.calm, FaultContext(cluster)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from citadelle.clients import engine
 from citadelle.lab.faults import processes
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.model.topology import Topology
 
 # compose.yaml gives PostgreSQL as much (`stop_grace_period`).
@@ -25,22 +25,22 @@ def pod(node: str) -> tuple[str, str]:
     return node, f"{node}-gw"
 
 
-def kill(field: Field, *names: str) -> None:
+def kill(field: FaultContext, *names: str) -> None:
     """SIGKILL: everything in them dies at once and, unlike after a crash, stays dead."""
     engine.containers.kill(*_touch(field, *names))
 
 
-def stop(field: Field, *names: str) -> None:
+def stop(field: FaultContext, *names: str) -> None:
     """Stop them as a clean shutdown of the machine does."""
     engine.containers.stop(*_touch(field, *names), grace=STOP_SECONDS)
 
 
-def pause(field: Field, *names: str) -> None:
+def pause(field: FaultContext, *names: str) -> None:
     """Freeze every process; the kernel goes on answering for their sockets."""
     engine.containers.pause(*_touch(field, *names))
 
 
-def stop_init(field: Field, name: str) -> None:
+def stop_init(field: FaultContext, name: str) -> None:
     """SIGSTOP to process 1, from outside: from inside, the kernel protects it.
 
     The engine then takes the container for stopped by hand and drops its health checks (moby
@@ -50,17 +50,17 @@ def stop_init(field: Field, name: str) -> None:
     engine.containers.kill(*_touch(field, name), signal="STOP")
 
 
-def _touch(field: Field, *names: str) -> list[str]:
+def _touch(field: FaultContext, *names: str) -> list[str]:
     field.touched.update(names)
     return [*map(field.container, names)]
 
 
-def state(field: Field, name: str) -> engine.Container:
+def state(field: FaultContext, name: str) -> engine.Container:
     """Return what the engine says of a container."""
     return engine.containers.get(field.container(name))
 
 
-def revive(field: Field) -> None:
+def revive(field: FaultContext) -> None:
     """Wake, start or thaw whatever was touched; what runs already is left alone."""
     for name in (name for name in order(field.cluster.topology) if name in field.touched):
         seen = state(field, name)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import namespace
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.wan import line, netem
 from citadelle.lab.wan.crossing import MARK
 from citadelle.lab.wan.link import Link
@@ -65,13 +65,13 @@ def classed(topology: Topology, source: str) -> str:
     return namespace.table(TABLE, [], [f"ip daddr {left} meta priority set {CLASS}"])
 
 
-def apply(field: Field, node: str, text: str) -> None:
+def apply(field: FaultContext, node: str, text: str) -> None:
     """Put a table into a node's namespace, in one transaction."""
     field.cut.add(node)
     _nft(field, node, CLEAR + text)
 
 
-def slow(field: Field, node: str, source: str) -> None:
+def slow(field: FaultContext, node: str, source: str) -> None:
     """Delay what a node sends to a primary or, without netem in the kernel, what it gets of it.
 
     Either way a commit that waits for the node's answer waits as long.
@@ -88,7 +88,7 @@ def slow(field: Field, node: str, source: str) -> None:
     line.start(field.cluster, node, SLOW, delayed(topology, source), line.CHAOS)
 
 
-def heal(field: Field) -> None:
+def heal(field: FaultContext) -> None:
     """Remove our table, our class and our line wherever a cut may have been made."""
     topology, lines = field.cluster.topology, line.nodes(field.cluster, line.CHAOS)
     for node in sorted(field.cut):
@@ -99,6 +99,6 @@ def heal(field: Field) -> None:
     line.remove(field.cluster, line.CHAOS)
 
 
-def _nft(field: Field, node: str, text: str) -> None:
+def _nft(field: FaultContext, node: str, text: str) -> None:
     container = namespace.holder(field.cluster.topology, node)
     namespace.run(container, field.image, "nft", "--file", "-", stdin=text)

@@ -12,7 +12,7 @@ from citadelle.base.progress import Steps, console, wait_until
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import containers, cuts
 from citadelle.lab.faults.containers import pod
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.topology import Topology
 from citadelle.observe.operations import dr_state
@@ -31,13 +31,13 @@ def site(topology: Topology, *, remote: bool) -> list[str]:
     return [name for node in nodes for name in (pod(node) if node in topology.pg else (node,))]
 
 
-def _kill_remote(field: Field) -> None:
+def _kill_remote(field: FaultContext) -> None:
     if not site(field.cluster.topology, remote=True):
         raise CitadelleError("Un seul centre dans .env : aucun site distant à perdre.")
     containers.kill(field, *site(field.cluster.topology, remote=True))
 
 
-def _kill_node(field: Field) -> None:
+def _kill_node(field: FaultContext) -> None:
     """Kill the primary's pod, and wait until another node serves: one of the same site."""
     old, patroni = field.primary, Patroni(field.cluster)
     containers.kill(field, *pod(old))
@@ -53,7 +53,7 @@ def _kill_node(field: Field) -> None:
         raise CitadelleError(f"{leader} promu alors qu'un nœud du centre préféré était éligible")
 
 
-def _cut_link(field: Field) -> None:
+def _cut_link(field: FaultContext) -> None:
     """Drop every packet between the sites, at the remote machines' doors, on both ways."""
     topology = field.cluster.topology
     there = [node for node in topology.nodes if not topology.is_remote(node)]
@@ -61,7 +61,7 @@ def _cut_link(field: Field) -> None:
         cuts.apply(field, node, cuts.from_nodes(topology, there))
 
 
-def _lose(field: Field) -> None:
+def _lose(field: FaultContext) -> None:
     """Kill the preferred site, look, and promote as an operator does, sentence included."""
     node = takeover_plan.only_node(field.cluster.topology)
     takeover_plan.check_node(field.cluster.topology, node)
@@ -77,7 +77,7 @@ def _lose(field: Field) -> None:
     field.mark("site distant promu")
 
 
-def _give_back(field: Field) -> None:
+def _give_back(field: FaultContext) -> None:
     """Fail back when there was a takeover; otherwise only wake what was killed."""
     if dr_state.load(field.cluster.home) is None:
         containers.revive(field)

@@ -25,7 +25,7 @@ KILLED_GAP_SECONDS = 2.5
 SILENT_GAP_SECONDS = 4.0
 
 
-class Field:
+class FaultContext:
     """The cluster as a fault finds it: who was what is asked once, and remembered.
 
     What a fault changes is recorded here first, so that a restore knows where to look.
@@ -112,8 +112,8 @@ class Fault:
     name: str
     title: str
     what: str
-    inject: Callable[[Field], None]
-    restore: Callable[[Field], None]
+    inject: Callable[[FaultContext], None]
+    restore: Callable[[FaultContext], None]
     expectation: str
     hold_seconds: float = 0.0
     deadline_seconds: float = HEALTH_SECONDS

@@ -8,13 +8,13 @@ from contextlib import ExitStack
 from functools import partial
 
 from citadelle.apply import executor, readiness
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.run import let_pass
 
 # What needs no healthy standby, nor the repository, to be provoked.
@@ -25,7 +25,7 @@ SECOND = (
 SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');"
 
 
-def _in_background(field: Field, work: Callable[[], object]) -> None:
+def _in_background(field: FaultContext, work: Callable[[], object]) -> None:
     """The second fault may end it with an error, as long as the cluster heals by itself."""
     pool = ThreadPoolExecutor(1)
     task = pool.submit(work)
@@ -40,16 +40,16 @@ def _in_background(field: Field, work: Callable[[], object]) -> None:
     field.endings.append(end)
 
 
-def _backup(field: Field) -> None:
+def _backup(field: FaultContext) -> None:
     _in_background(field, partial(backups.take, field.cluster, "full", lambda _: None))
 
 
-def _roll(field: Field) -> None:
+def _roll(field: FaultContext) -> None:
     scope = Scope(force=True, node=field.standby)
-    _in_background(field, partial(executor.run, Roll(field.cluster), scope))
+    _in_background(field, partial(executor.run, OperationContext(field.cluster), scope))
 
 
-def _batch(field: Field) -> None:
+def _batch(field: FaultContext) -> None:
     """With a replica that restarts, and so waits for it."""
     batch = connect.connection(field.cluster, "rw")
     field.endings.append(batch.close)
@@ -58,17 +58,17 @@ def _batch(field: Field) -> None:
     containers.revive(field)
 
 
-def _last_replica(field: Field) -> str:
+def _last_replica(field: FaultContext) -> str:
     return [node for node in field.cluster.pg if node != field.primary][-1]
 
 
-def _end(field: Field) -> None:
+def _end(field: FaultContext) -> None:
     containers.revive(field)
     while field.endings:
         field.endings.pop()()
 
 
-def _first(name: str, title: str, inject: Callable[[Field], None], seconds: float) -> Fault:
+def _first(name: str, title: str, inject: Callable[[FaultContext], None], seconds: float) -> Fault:
     return Fault(name, title, "", inject, _end, "", hold_seconds=seconds)
 
 
@@ -91,8 +91,8 @@ def overlap(first: Fault, second: Fault) -> Fault:
     """Return both as one fault, to be played once; who is promoted, and how fast, is left open."""
     undo = ExitStack()
 
-    def inject(field: Field) -> None:
-        earlier = Field(field.cluster)
+    def inject(field: FaultContext) -> None:
+        earlier = FaultContext(field.cluster)
         earlier.notes = field.notes
         undo.callback(first.restore, earlier)
         first.inject(earlier)

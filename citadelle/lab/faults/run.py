@@ -18,7 +18,7 @@ from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.faults import cleanup, outcome
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.judge import Answer, Judge
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
@@ -86,7 +86,7 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     seen = status.observe(cluster)
     if found := seen.problems():
         return found
-    if cluster.settings.succession_seconds and not seen.heirs:
+    if cluster.settings.succession_seconds and not seen.failover_candidates:
         return ["personne ne surveille encore le primaire"]
     try:
         if reads:
@@ -137,7 +137,9 @@ def require(topology: Topology) -> None:
     engine.require()
 
 
-def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = None) -> Outcome:
+def once(
+    fault: Fault, field: FaultContext, tools: Instruments, hold: float | None = None
+) -> Outcome:
     """Play one fault on a healthy cluster and return what was seen.
 
     ``hold`` (seconds) replaces the fault's own duration.
@@ -181,7 +183,7 @@ def once(fault: Fault, field: Field, tools: Instruments, hold: float | None = No
 
 def _suffer(
     fault: Fault,
-    field: Field,
+    field: FaultContext,
     loads: Loads,
     judge: Judge,
     incidents: list[str],
@@ -212,7 +214,7 @@ def _suffer(
     return time.monotonic() - start, during
 
 
-def _restore(fault: Fault, field: Field, incidents: list[str]) -> None:
+def _restore(fault: Fault, field: FaultContext, incidents: list[str]) -> None:
     """Undo what the fault did; if that fails, undo whatever any fault may have done."""
     try:
         fault.restore(field)
@@ -298,5 +300,5 @@ def campaign(
         total = f"/{len(turns)}" if isinstance(turns, Sized) else ""
         for number, fault in enumerate(turns, 1):
             with steps.step(f"{number}{total} {fault.title}"):
-                found = once(fault, Field(cluster), tools, hold)
+                found = once(fault, FaultContext(cluster), tools, hold)
             seen(found)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from citadelle.apply import executor
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
@@ -110,5 +110,5 @@ def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
     env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})
     cluster = Cluster.load(cluster.home)
-    executor.online(Roll(cluster))
+    executor.online(OperationContext(cluster))
     return cluster

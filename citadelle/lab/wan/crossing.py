@@ -33,7 +33,7 @@ def sites(topology: Topology, site: str = "") -> tuple[str, ...]:
     Raises:
         CitadelleError: for a site that is none, or when there is no other than the preferred.
     """
-    known = topology.places.datacenters
+    known = topology.inventory.datacenters
     if site and site not in known:
         raise CitadelleError(f"--site : « {site} » inconnu ({', '.join(known)}).")
     found = (site,) if site else tuple(s for s in known if s != topology.preferred_datacenter)

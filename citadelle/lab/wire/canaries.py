@@ -22,7 +22,7 @@ PROXY_V2 = bytes.fromhex("0d0a0d0a000d0a515549540a")
 PROXY = {"PROXY v1": PROXY_V1, "PROXY v2": (PROXY_V2,)}
 
 
-class Needles:
+class Canaries:
     """Every form of every canary, by label; ``longest``: of a form or a PROXY mark, in bytes.
 
     Raises:
@@ -68,10 +68,10 @@ def signatures(data: bytes) -> set[str]:
 class Scanner:
     """Searches one direction of a stream as it comes: what is cut by segments is found too."""
 
-    def __init__(self, needles: Needles) -> None:
+    def __init__(self, needles: Canaries) -> None:
         self.labels: set[str] = set()
         self.proxy: set[str] = set()
-        self._needles = needles
+        self._canaries = needles
         self._parts: list[bytes] = []
         self._size = 0
 
@@ -80,7 +80,7 @@ class Scanner:
         self._parts.append(data)
         self._size += len(data)
         if self._size >= PIECE_BYTES:
-            rest = self._search()[1 - self._needles.longest :]
+            rest = self._search()[1 - self._canaries.longest :]
             self._parts, self._size = [rest], len(rest)
 
     def gap(self) -> None:
@@ -94,6 +94,6 @@ class Scanner:
 
     def _search(self) -> bytes:
         data = b"".join(self._parts)
-        self.labels |= self._needles.labels(data)
+        self.labels |= self._canaries.labels(data)
         self.proxy |= signatures(data)
         return data

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from citadelle.clients.postgres import CANCEL_REQUEST, SSL_ACCEPTED, SSL_REQUEST
 from citadelle.lab.wire import hello
-from citadelle.lab.wire.canaries import Needles, Scanner
+from citadelle.lab.wire.canaries import Canaries, Scanner
 from citadelle.lab.wire.records import Walker
 from citadelle.lab.wire.streams import Stream
 from citadelle.model.network.flows import Flow, Party
@@ -87,7 +87,7 @@ class Content:
         self.scanner.finish()
 
 
-def contents(needles: Needles, postgres: bool, late: bool) -> tuple[Content, Content]:
+def contents(needles: Canaries, postgres: bool, late: bool) -> tuple[Content, Content]:
     """Return what looks at the two directions of a new stream, the client's first."""
     sides = ((hello.CLIENT_HELLO, SSL_REQUEST), (hello.SERVER_HELLO, SSL_ACCEPTED))
     up, down = (
@@ -145,7 +145,7 @@ class Judgement:
         return frozenset(problem.fault for problem in self.problems)
 
 
-def judge(stream: Stream[Content], place: Place, needles: Needles) -> Judgement:
+def judge(stream: Stream[Content], place: Place, needles: Canaries) -> Judgement:
     """Return the verdict on a finished stream."""
     up, down = stream.up.content, stream.down.content
     offer, answer = up.walker.client, down.walker.server

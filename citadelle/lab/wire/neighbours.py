@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from citadelle.lab.wire.canaries import Needles, signatures
+from citadelle.lab.wire.canaries import Canaries, signatures
 from citadelle.lab.wire.packets import FRAGMENT, UNREADABLE, Other
 from citadelle.model.network import dns_names
 from citadelle.model.network.flows import DNS_PORT, LOOKUPS
@@ -35,10 +35,10 @@ class Neighbour:
 class Neighbourhood:
     """Everything but TCP that one capture shows."""
 
-    def __init__(self, topology: Topology, network: str, needles: Needles) -> None:
+    def __init__(self, topology: Topology, network: str, needles: Canaries) -> None:
         self._network = network
         self._subnet = topology.subnets[network]
-        self._needles = needles
+        self._canaries = needles
         self._resolves = network == LOOKUPS[0].network and bool(dns_names.resolving(topology))
         self._resolvers = topology.settings.dns_servers
         self._packets: Counter[tuple[str, str]] = Counter()
@@ -66,7 +66,7 @@ class Neighbourhood:
                 yield from self._addresses(packet, protocol)
         elif protocol not in NEEDED and not packet.group:
             yield "protocole inattendu"
-        if labels := self._needles.labels(packet.payload):
+        if labels := self._canaries.labels(packet.payload):
             yield f"canari lisible ({', '.join(sorted(labels))})"
         if proxy := signatures(packet.payload):
             yield f"en-tête {', '.join(sorted(proxy))} sur le réseau"

@@ -12,7 +12,7 @@ from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.wire import packets
-from citadelle.lab.wire.canaries import Needles
+from citadelle.lab.wire.canaries import Canaries
 from citadelle.lab.wire.judgement import Content, Fault, Judgement, Kind, Place, contents, judge
 from citadelle.lab.wire.neighbours import Neighbour, Neighbourhood
 from citadelle.lab.wire.packets import Segment
@@ -125,7 +125,7 @@ def analyse(
         )
     if unknown := set(captures) - set(NETWORKS):
         raise CitadelleError(f"Réseau inconnu : {', '.join(sorted(unknown))}.")
-    needles = Needles(canaries)
+    needles = Canaries(canaries)
     streams: list[Judgement] = []
     neighbours: list[Neighbour] = []
     for network in (name for name in NETWORKS if name in captures):
@@ -162,7 +162,7 @@ def _is_knock(judgement: Judgement, port: int, heard: Collection[tuple[str, str]
 
 
 def _network(
-    topology: Topology, network: str, capture: Path, needles: Needles
+    topology: Topology, network: str, capture: Path, needles: Canaries
 ) -> tuple[list[Judgement], list[Neighbour]]:
     """Judge one capture."""
 

@@ -57,7 +57,7 @@ def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
     return True
 
 
-def load_places(home: Home) -> inventory.Places:
+def load_inventory(home: Home) -> inventory.Inventory:
     """Read ``machines.yml``, or what an ``.env`` of format 1 says in its stead."""
     if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
         return inventory.parse(_machines(migration.places(retired)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.model.network.listeners import Door
+from citadelle.model.network.listeners import Listener
 from citadelle.model.settings import Settings
 
 # ECDHE and AEAD (RFC 9325, 4.2, and RFC 7905), by OpenSSL's names; none exists before TLS 1.2.
@@ -21,9 +21,9 @@ def is_lowered(s: Settings) -> bool:
     return s.client_tls_min == "1.2"
 
 
-def takes_1_2(s: Settings, door: Door) -> bool:
+def takes_1_2(s: Settings, listener: Listener) -> bool:
     """Tell whether this listener does."""
-    return is_lowered(s) and door.service in SERVICES
+    return is_lowered(s) and listener.service in SERVICES
 
 
 def pooler_protocols(s: Settings) -> str:

@@ -42,7 +42,7 @@ class Place:
 
 
 @dataclass(frozen=True)
-class Door:
+class Listener:
     """A port, its certificates on both sides, and who guards it.
 
     ``port`` is a variable of ``.env``. ``client_plane`` is the only authority whose clients pass
@@ -111,10 +111,10 @@ def _mutual(  # noqa: PLR0913  # a row of the table
     plane: str,
     accepts: tuple[str, ...],
     guard: Role,
-) -> Door:
+) -> Listener:
     """Return a door where both sides prove themselves within one plane."""
     tls, required = Protocol.TLS, Demand.REQUIRED
-    return Door(name, kind, network, port, tls, plane, plane, required, accepts, guard)
+    return Listener(name, kind, network, port, tls, plane, plane, required, accepts, guard)
 
 
 def _postgresql(
@@ -125,33 +125,33 @@ def _postgresql(
     *,
     service: str | None = None,
     sources: str | None = None,
-) -> Door:
+) -> Listener:
     """Return a door behind which PostgreSQL itself does the TLS.
 
     It serves no certificate for itself: a role, its address and its password are asked too.
     """
     protocol, optional = Protocol.POSTGRES, Demand.OPTIONAL
     planes = ("server", "pg-client")
-    return Door(
+    return Listener(
         name, kind, network, port, protocol, *planes, optional, (), Role.PG, service, sources
     )
 
 
-def _pgbackrest(name: str, kind: str, port: str, *, accepts: str, guard: Role) -> Door:
+def _pgbackrest(name: str, kind: str, port: str, *, accepts: str, guard: Role) -> Listener:
     """Return a door of pgBackRest, which lets anybody in to be told that it is there (a ping)."""
     planes, optional = ("backup", "backup"), Demand.OPTIONAL
-    return Door(name, kind, "pg", port, Protocol.TLS, *planes, optional, (accepts,), guard)
+    return Listener(name, kind, "pg", port, Protocol.TLS, *planes, optional, (accepts,), guard)
 
 
-def _metrics(name: str, kind: str, network: str, port: str, guard: Role = Role.METRICS) -> Door:
+def _metrics(name: str, kind: str, network: str, port: str, guard: Role = Role.METRICS) -> Listener:
     """Return a door that shows measures, to one certificate alone."""
     return _mutual(name, kind, network, port, plane="admin", accepts=("watch",), guard=guard)
 
 
-def _page(service: str, kind: str, port: str, guard: Role) -> Door:
+def _page(service: str, kind: str, port: str, guard: Role) -> Listener:
     """Return a published page for browsers: a password, no certificate."""
     never = Demand.NEVER
-    return Door(
+    return Listener(
         service, kind, "front", port, Protocol.TLS, "admin", None, never, (), guard, service
     )
 
@@ -167,7 +167,7 @@ _CLIENTS: dict[str, Callable[[Topology], tuple[str, ...]]] = {
     "watch": lambda topology: (WATCH,) if topology.watch else (),
 }
 
-DOORS = (
+LISTENERS = (
     _mutual(
         "etcd-peer",
         "etcd",
@@ -210,7 +210,7 @@ DOORS = (
     _postgresql("rw", "haproxy", "front", "HAPROXY_RW_PORT", service="rw"),
     _postgresql("ro", "haproxy", "front", "HAPROXY_RO_PORT", service="ro"),
     # PgBouncer asks for a certificate and knows no authority: whatever is shown is refused.
-    Door(
+    Listener(
         "pgbouncer",
         "pgbouncer",
         "front",

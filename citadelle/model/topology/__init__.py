@@ -9,8 +9,8 @@ from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.model.settings import Settings
 from citadelle.model.topology.endpoints import Endpoint, published_endpoints
-from citadelle.model.topology.inventory import Places, kind_of
-from citadelle.model.topology.machine import Located, Machine
+from citadelle.model.topology.inventory import Inventory, kind_of
+from citadelle.model.topology.machine import LocatedName, Machine
 from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, subnets
 from citadelle.model.topology.roles import COPY, OPERATOR, Container, Role
 
@@ -31,13 +31,13 @@ class Topology:
     """Addresses, datacentres and ports of one cluster."""
 
     settings: Settings
-    places: Places
+    inventory: Inventory
     # Where the operator's tools run; unless somebody says so, beside the first PostgreSQL.
     tools_on: Machine | None = None
 
     def of(self, kind: str) -> tuple[str, ...]:
         """Return the nodes of one kind, by number."""
-        return tuple(node.name for node in self.places.of(kind))
+        return tuple(node.name for node in self.inventory.of(kind))
 
     @property
     def etcd(self) -> tuple[str, ...]:
@@ -86,7 +86,7 @@ class Topology:
     @property
     def nodes(self) -> tuple[str, ...]:
         """Every node, in the order in which a cluster starts."""
-        return tuple(node.name for node in self.places.nodes)
+        return tuple(node.name for node in self.inventory.nodes)
 
     @cached_property
     def containers(self) -> tuple[Container, ...]:
@@ -130,7 +130,7 @@ class Topology:
         return tuple(c.name for c in self.containers)
 
     @property
-    def readers(self) -> tuple[Container, ...]:
+    def consumers(self) -> tuple[Container, ...]:
         """Every container that reads delivered files, also those that live as long as a command."""
         copy = (Container(f"{node}-{COPY}", Role.COPY, node) for node in self.backup)
         return (*self.containers, OPERATOR, *copy)
@@ -141,7 +141,7 @@ class Topology:
         return tuple(c.name for c in self.containers if c.role is Role.GATEWAY)
 
     @property
-    def holders(self) -> tuple[str, ...]:
+    def pause_containers(self) -> tuple[str, ...]:
         """What holds the network namespaces of all pods, each with its packet filter."""
         return tuple(c.name for c in self.containers if c.role in (Role.HOLDER, Role.GUARD))
 
@@ -163,17 +163,17 @@ class Topology:
         """Return the engine's networks that a kind of node is on: one leads to other machines."""
         return tuple(dict.fromkeys((*ATTACHED[kind], *(["front"] if self.several else []))))
 
-    def container(self, name: str) -> Located:
+    def container(self, name: str) -> LocatedName:
         """Return the engine's name of a container: ``citadelle-pg1`` for ``pg1``."""
         return self.there(f"{self.settings.cluster_name}-{name}", name)
 
-    def service(self, name: str) -> Located:
+    def service(self, name: str) -> LocatedName:
         """Return a container's name for compose, which each machine is told of its own only."""
         return self.there(name, name)
 
-    def there(self, thing: str, name: str) -> Located:
+    def there(self, thing: str, name: str) -> LocatedName:
         """Return the name of something that is where a node's or a container's machine is."""
-        return Located(thing, self.machine(name.partition("-")[0]))
+        return LocatedName(thing, self.machine(name.partition("-")[0]))
 
     def short(self, container: str) -> str:
         """Return the name that :meth:`container` was given; the engine may say ``/`` before it."""
@@ -201,7 +201,7 @@ class Topology:
         both = ((pooler, balancer) for pooler in self.pgbouncer for balancer in self.haproxy)
         return list(dict.fromkeys(self.seen(pooler, "pool", by) for pooler, by in both))
 
-    def inside(self, node: str, network: str) -> Located:
+    def inside(self, node: str, network: str) -> LocatedName:
         """Return a node's own address, where only its machine (and who enters it) finds it."""
         return self.there(str(self.address(node, network)), node)
 
@@ -212,13 +212,13 @@ class Topology:
     @property
     def machines(self) -> tuple[Machine, ...]:
         """The servers, in the order of machines.yml."""
-        return self.places.machines
+        return self.inventory.machines
 
     def machine(self, node: str) -> Machine:
         """Return the server that a node lives on, or where the tools run."""
         if node in self.nodes:
-            return self.places.machine(node)
-        return self.tools_on or self.places.machine(self.pg[0])
+            return self.inventory.machine(node)
+        return self.tools_on or self.inventory.machine(self.pg[0])
 
     @property
     def only_from(self) -> IPv4Network | None:
@@ -242,12 +242,12 @@ class Topology:
 
     def datacenter(self, node: str) -> str:
         """Return where a node is."""
-        return self.places.node(node).datacenter
+        return self.inventory.node(node).datacenter
 
     @property
     def preferred_datacenter(self) -> str:
         """The first datacentre: the primary lives there, commits are synchronous there."""
-        return self.places.datacenters[0]
+        return self.inventory.datacenters[0]
 
     def is_remote(self, node: str) -> bool:
         """Tell whether the node is outside the preferred datacentre."""
@@ -255,12 +255,12 @@ class Topology:
 
     def share_rack(self, etcd: str, pg: str) -> bool:
         """Tell whether an etcd member and a PostgreSQL node fail together."""
-        first, second = self.places.node(etcd), self.places.node(pg)
+        first, second = self.inventory.node(etcd), self.inventory.node(pg)
         return (first.datacenter, first.rack) == (second.datacenter, second.rack)
 
     def priority(self, node: str) -> int:
         """Return the failover priority of a PostgreSQL node (0: never promoted)."""
-        return self.places.node(node).priority
+        return self.inventory.node(node).priority
 
     def reads_first(self, balancer: str) -> tuple[str, ...]:
         """Return the PostgreSQL nodes that a load balancer sends reads to before the others.
@@ -309,7 +309,7 @@ class Topology:
     @cached_property
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Published services, the first node of each kind first."""
-        return published_endpoints(self.settings, self.places)
+        return published_endpoints(self.settings, self.inventory)
 
     def endpoint(self, service: str, node: str) -> Endpoint:
         """Return one published service: ``rw``, ``ro``, ``admin`` or ``pooled``."""

@@ -23,7 +23,7 @@ NOBODY = "–"
 # PostgreSQL's for the agents of the backups; without a password, it only enters by their socket.
 BACKUP_ROLE = "citadelle_backup"
 # Every door that a password is part of the proof of; a certificate is another part of most.
-PASSWORD_DOORS = {
+PASSWORD_LISTENERS = {
     "postgresql-loopback": "PostgreSQL, superutilisateur, boucle locale du pod",
     "postgresql-replication": "PostgreSQL, réplication entre pods",
     "postgresql-rewind": "PostgreSQL, pg_rewind entre pods (base postgres)",
@@ -51,7 +51,7 @@ class Credential:
 
     user: str
     secret: str
-    doors: tuple[str, ...]
+    listeners: tuple[str, ...]
     holders: tuple[Role, ...]
     rolling: bool = False
 

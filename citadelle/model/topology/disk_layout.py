@@ -36,7 +36,7 @@ def paths(topology: Topology) -> dict[str, str]:
     """Return the mount point of each volume that has a disk, by its name without the cluster's."""
     return {
         f"{part}-{node.name}": path
-        for node in topology.places.nodes
+        for node in topology.inventory.nodes
         for key, path in node.disks
         for part in DISKS[node.kind][key]
     }

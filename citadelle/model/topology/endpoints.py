@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from citadelle.model.settings import Settings
-from citadelle.model.topology.inventory import Places
+from citadelle.model.topology.inventory import Inventory
 
 # By service: the variable of its ports, and the kind of node that offers it.
 PUBLISHED = {
@@ -37,7 +37,7 @@ class Endpoint:
         return f"https://{self.host}:{self.port}/user/"
 
 
-def published_endpoints(settings: Settings, places: Places) -> tuple[Endpoint, ...]:
+def published_endpoints(settings: Settings, places: Inventory) -> tuple[Endpoint, ...]:
     """Return every published service: the k-th node of a kind on one machine has the k-th port.
 
     On several machines, the one node of a kind has its machine's address and the port inside: the

@@ -80,7 +80,7 @@ class Node:
 
 
 @dataclass(frozen=True)
-class Places:
+class Inventory:
     """The datacentres, the preferred one first; the machines; the nodes by kind and number."""
 
     datacenters: tuple[str, ...]
@@ -129,7 +129,7 @@ class _Loader(yaml.SafeLoader):
 _Loader.add_constructor("tag:yaml.org,2002:map", _Loader.mapping)
 
 
-def load(file: Path) -> Places:
+def load(file: Path) -> Inventory:
     """Read and check ``machines.yml``; CitadelleError with every problem found, one line each."""
     try:
         return parse(spelling.SPACES.sub(" ", spelling.decoded(file.read_bytes())[0]))
@@ -139,7 +139,7 @@ def load(file: Path) -> Places:
         raise CitadelleError(f"{file} illisible ({error}).") from None
 
 
-def parse(text: str) -> Places:
+def parse(text: str) -> Inventory:
     """Return what a text describes; raise CitadelleError as :func:`load` does."""
     if problem := yaml_text.problem(text):
         raise CitadelleError(refusal(*problem))
@@ -163,7 +163,7 @@ class _Reader:
     def __init__(self) -> None:
         self.problems: list[str] = []
 
-    def places(self, found: object) -> Places:
+    def places(self, found: object) -> Inventory:
         """Return all of it."""
         top = self._mapping(found, 1, "le fichier", ("datacenters", "machines"))
         sites = top.get("datacenters")
@@ -182,7 +182,7 @@ class _Reader:
         self._once(nodes)
         nodes.sort(key=lambda node: (KINDS.index(node.kind), node.name))
         line = top.lines.get("datacenters", 1)
-        return Places(tuple(map(str, sites)), tuple(machines), tuple(nodes), line)
+        return Inventory(tuple(map(str, sites)), tuple(machines), tuple(nodes), line)
 
     def _machine(self, name: str, line: int, values: _Mapping) -> Machine:
         ssh, address = str(values.get("ssh") or ""), str(values.get("address") or "")

@@ -22,7 +22,7 @@ class Machine:
 HERE = Machine("cette machine")
 
 
-class Located(str):
+class LocatedName(str):
     """The name of a container, volume, network or image, which knows the machine that has it.
 
     So that whoever wants something of a container never asks where it is. Two machines may give
@@ -32,7 +32,7 @@ class Located(str):
     __slots__ = ("machine",)
     machine: Machine
 
-    def __new__(cls, name: str, machine: Machine) -> Located:
+    def __new__(cls, name: str, machine: Machine) -> LocatedName:
         """Return the name; a string is made here, not in ``__init__``."""
         located = super().__new__(cls, name)
         located.machine = machine

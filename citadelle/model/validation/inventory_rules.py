@@ -44,7 +44,7 @@ def warned(topology: Topology) -> Iterator[str]:
 
 def _at(topology: Topology, kind: str, site: str) -> list[Node]:
     """Return the nodes of one kind in one datacentre."""
-    return [node for node in topology.places.of(kind) if node.datacenter == site]
+    return [node for node in topology.inventory.of(kind) if node.datacenter == site]
 
 
 def _here(topology: Topology) -> list[Node]:
@@ -54,7 +54,7 @@ def _here(topology: Topology) -> list[Node]:
 
 def _away(topology: Topology) -> list[Node]:
     """Return PostgreSQL in the other datacentres."""
-    return [node for node in topology.places.of("pg") if topology.is_remote(node.name)]
+    return [node for node in topology.inventory.of("pg") if topology.is_remote(node.name)]
 
 
 def _takers(topology: Topology) -> list[Node]:
@@ -74,10 +74,10 @@ def _majority(topology: Topology) -> int:
 
 def _numbers_are_allowed(topology: Topology) -> Iterator[str]:
     for kind in KINDS:
-        nodes, allowed = topology.places.of(kind), ALLOWED[kind]
+        nodes, allowed = topology.inventory.of(kind), ALLOWED[kind]
         if len(nodes) not in allowed:
             wanted = "1, 3 ou 5" if kind == "etcd" else f"de {allowed[0]} à {allowed[-1]}"
-            line = nodes[-1].line if nodes else topology.places.machines[0].line
+            line = nodes[-1].line if nodes else topology.inventory.machines[0].line
             yield refusal(line, f"{len(nodes)} {TITLES[kind]}, il en faut {wanted}")
 
 
@@ -85,8 +85,8 @@ def _ports_suffice(topology: Topology) -> Iterator[str]:
     """The k-th load balancer of a machine takes the k-th port of each list, a PgBouncer too."""
     for variable, kind in PUBLISHED.values():
         ports = getattr(topology.settings, variable)
-        for machine in topology.places.machines:
-            nodes = [n for n in topology.places.of(kind) if n.machine == machine.name]
+        for machine in topology.inventory.machines:
+            nodes = [n for n in topology.inventory.of(kind) if n.machine == machine.name]
             if len(nodes) > len(ports):
                 yield (
                     f".env : {variable.upper()} a {len(ports)} ports pour {len(nodes)} "
@@ -95,7 +95,7 @@ def _ports_suffice(topology: Topology) -> Iterator[str]:
 
 
 def _sites_are_used(topology: Topology) -> Iterator[str]:
-    sites, line = topology.places.datacenters, topology.places.line
+    sites, line = topology.inventory.datacenters, topology.inventory.line
     most = max(FEW_DATACENTERS, len(topology.etcd))
     for site, count in Counter(sites).items():
         if count > 1:
@@ -103,14 +103,14 @@ def _sites_are_used(topology: Topology) -> Iterator[str]:
     if len(sites) > most:
         text = f"datacenters compte {len(sites)} centres, {most} au plus"
         yield refusal(line, f"{text} : il n'y a que {len(topology.etcd)} membres d'etcd")
-    used = {node.datacenter for node in topology.places.nodes}
+    used = {node.datacenter for node in topology.inventory.nodes}
     for site in dict.fromkeys(site for site in sites if site not in used):
         yield refusal(line, f"datacenters nomme {site}, où aucun nœud ne se trouve : retirez-le")
 
 
 def _quorum_is_not_remote(topology: Topology) -> Iterator[str]:
     """A remote site that holds the majority stops the preferred one when the link breaks."""
-    for site in dict.fromkeys(topology.places.datacenters[1:]):
+    for site in dict.fromkeys(topology.inventory.datacenters[1:]):
         members = _at(topology, "etcd", site)
         if len(members) >= _majority(topology):
             count = f"{len(members)} sur {len(topology.etcd)}, {_names(members)}"
@@ -127,7 +127,7 @@ def _lonely(topology: Topology) -> bool:
 
 def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
     """Without a second node there, no synchronous standby exists unless the remote may be one."""
-    site, line = topology.preferred_datacenter, topology.places.of("pg")[0].line
+    site, line = topology.preferred_datacenter, topology.inventory.of("pg")[0].line
     if not _here(topology):
         text = f"aucun PostgreSQL dans {site}, le centre préféré, où vit le primaire"
         yield refusal(line, text)
@@ -141,7 +141,7 @@ def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
 
 def _priorities_follow_the_synchronous_set(topology: Topology) -> Iterator[str]:
     """Only a synchronous standby is ever promoted: ranks that hope for another one mislead."""
-    here, everyone = _here(topology), topology.places.of("pg")
+    here, everyone = _here(topology), topology.inventory.of("pg")
     takers, replication = _takers(topology), topology.settings.remote_replication
     line = everyone[-1].line
     if not any(node.priority for node in everyone):
@@ -195,7 +195,7 @@ def _clients_leave_room(topology: Topology) -> Iterator[str]:
 
 def _disks_are_apart(topology: Topology) -> Iterator[str]:
     """A disk that is mounted within another would be « other data » there."""
-    disks = [(node, path) for node in topology.places.nodes for _, path in node.disks]
+    disks = [(node, path) for node in topology.inventory.nodes for _, path in node.disks]
     for node, path in disks:
         for outer in sorted({path for other, path in disks if other.machine == node.machine}):
             if path.startswith(f"{outer}/"):
@@ -209,7 +209,7 @@ def _single_points(topology: Topology) -> Iterator[str]:
 
 
 def _quorum_survives_elsewhere(topology: Topology) -> Iterator[str]:
-    for site in topology.places.datacenters[1:]:
+    for site in topology.inventory.datacenters[1:]:
         if _at(topology, "pg", site) and not _at(topology, "etcd", site):
             yield (
                 f"{site} a un PostgreSQL et aucun etcd : après la perte de "
@@ -220,7 +220,7 @@ def _quorum_survives_elsewhere(topology: Topology) -> Iterator[str]:
 def _takeover_needs_one_witness(topology: Topology) -> Iterator[str]:
     """`invoke dr.promote` makes a quorum of the one member that is left."""
     preferred = topology.preferred_datacenter
-    away = [node for node in topology.places.of("etcd") if node.datacenter != preferred]
+    away = [node for node in topology.inventory.of("etcd") if node.datacenter != preferred]
     if 1 < len(away) < _majority(topology):
         yield (
             f"{len(away)} membres d'etcd hors de {preferred}, sans la majorité : après sa perte, "
@@ -230,7 +230,7 @@ def _takeover_needs_one_witness(topology: Topology) -> Iterator[str]:
 
 def _third_site_decides(topology: Topology) -> Iterator[str]:
     preferred, replication = topology.preferred_datacenter, topology.settings.remote_replication
-    if len(topology.places.datacenters) < FEW_DATACENTERS:
+    if len(topology.inventory.datacenters) < FEW_DATACENTERS:
         return
     if len(_at(topology, "etcd", preferred)) >= _majority(topology):
         yield (
@@ -254,7 +254,7 @@ def _preferred_datacenter_alone_takes_over(topology: Topology) -> Iterator[str]:
 
 
 def _entrances_are_near(topology: Topology) -> Iterator[str]:
-    sites = topology.places.datacenters
+    sites = topology.inventory.datacenters
     for kind in ("haproxy", "pgbouncer"):
         for site in sites:
             if _at(topology, "pg", site) and not _at(topology, kind, site):

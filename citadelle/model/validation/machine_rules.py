@@ -40,7 +40,7 @@ def virtual_address(topology: Topology) -> Iterator[str]:
 
 def _machines_are_apart(topology: Topology) -> Iterator[str]:
     """What is on one machine dies together; each needs its own address to be reached."""
-    places = topology.places
+    places = topology.inventory
     seen: dict[str, str] = {}
     ways: dict[str, str] = {}
     for machine in places.machines:
@@ -63,8 +63,8 @@ def _machines_are_apart(topology: Topology) -> Iterator[str]:
 
 def _ports_are_distinct(topology: Topology) -> Iterator[str]:
     """A machine has one address, on which all its nodes are entered."""
-    for machine in topology.places.machines:
-        own = (node.name for node in topology.places.nodes if node.machine == machine.name)
+    for machine in topology.inventory.machines:
+        own = (node.name for node in topology.inventory.nodes if node.machine == machine.name)
         seen: dict[int, str] = {}
         for name in (port for kind in dict.fromkeys(map(kind_of, own)) for port in published(kind)):
             number = int(getattr(topology.settings, name.lower()))

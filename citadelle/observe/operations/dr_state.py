@@ -18,7 +18,7 @@ from citadelle.observe.operations import upgrade_state
 
 
 @dataclass
-class Journal:
+class Takeover:
     """One takeover; times are ISO 8601 in UTC, ``steps`` seconds by title."""
 
     node: str
@@ -40,11 +40,11 @@ class Journal:
         files.replace(home.takeover, text.encode())
 
 
-def load(home: Home) -> Journal | None:
+def load(home: Home) -> Takeover | None:
     """Return the takeover under way, if any; CitadelleError when its file is not readable."""
     try:
         values: dict[str, Any] = json.loads(home.takeover.read_text())
-        return Journal(**values)
+        return Takeover(**values)
     except FileNotFoundError:
         return None
     except (ValueError, TypeError) as error:

@@ -56,7 +56,7 @@ class Remote:
 
 
 @dataclass(frozen=True)
-class Sight:
+class Assessment:
     """Both sites at one moment."""
 
     at: datetime
@@ -76,7 +76,7 @@ class Sight:
         return bound(self.remote.received, optime, self.stopped or self.at, ended=ended)
 
 
-def look(cluster: Cluster, node: str) -> Sight:
+def look(cluster: Cluster, node: str) -> Assessment:
     """Ask every node of the preferred site, and the remote; nothing is changed.
 
     A rehearsal of the quorum on a copy is part of it, unless etcd has one.
@@ -87,7 +87,7 @@ def look(cluster: Cluster, node: str) -> Sight:
     # A member still says that it is healthy just after the loss of its quorum.
     with suppress(CitadelleError):
         keys = dcs.read(cluster) if members else keys
-    return Sight(
+    return Assessment(
         at=datetime.now(UTC),
         lost=lost_nodes(cluster),
         remote=running_or_stopped(cluster, node),

@@ -28,7 +28,7 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import node_of, paths
 from citadelle.observe import copying
 from citadelle.observe.operations import dr_state
-from citadelle.observe.operations.dr_state import Journal
+from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, fence, quorum
 
 # A crash recovery, then streaming; what a rewind or a copy takes comes on top.
@@ -52,12 +52,12 @@ class Failback:
     switchover: switchover.Switchover | None
 
 
-def sentence(known: Journal) -> str:
+def sentence(known: Takeover) -> str:
     """Return what must be typed: what only the lost site has goes for good."""
     return f"réintégrer {known.lost}, ses écritures non répliquées sont abandonnées"
 
 
-def under_way(home: Home) -> Journal:
+def under_way(home: Home) -> Takeover:
     """Return the takeover to end; CitadelleError when there is none."""
     if (known := dr_state.load(home)) is None:
         raise CitadelleError("Aucune promotion de secours en cours : rien à réintégrer.")
@@ -151,7 +151,7 @@ def _require_back(cluster: Cluster) -> None:
                 )
 
 
-def _require_primary(cluster: Cluster, known: Journal) -> None:
+def _require_primary(cluster: Cluster, known: Takeover) -> None:
     """Raise CitadelleError unless somebody serves on the recreated quorum."""
     if Patroni(cluster).leader() is None:
         raise CitadelleError(
@@ -159,7 +159,7 @@ def _require_primary(cluster: Cluster, known: Journal) -> None:
         )
 
 
-def _rejoin(cluster: Cluster, steps: Steps, known: Journal) -> None:
+def _rejoin(cluster: Cluster, steps: Steps, known: Takeover) -> None:
     """Bring the lost members back, one by one; one that votes already is left alone."""
     for node in assessment.lost(cluster.topology, cluster.etcd):
         with steps.step(f"{node} : effacé, de retour dans le quorum"):
@@ -189,7 +189,9 @@ def _await_member(client: Etcd, node: str) -> None:
     )
 
 
-def _replicate(cluster: Cluster, steps: Steps, known: Journal, *, rebuild: bool) -> tuple[str, ...]:
+def _replicate(
+    cluster: Cluster, steps: Steps, known: Takeover, *, rebuild: bool
+) -> tuple[str, ...]:
     """Wait until the lost site's nodes stream; return those that had to be copied anew."""
     nodes = assessment.lost(cluster.topology, cluster.pg)
     with steps.step(f"{', '.join(nodes)} : pg_rewind, réplication"):

@@ -30,7 +30,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import words
 from citadelle.observe.operations import dr_state
-from citadelle.observe.operations.dr_state import Journal
+from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import (
     assessment,
     catch_up,
@@ -59,7 +59,7 @@ Ask = Callable[[str], str]
 class Promotion:
     """What was done; ``changed`` is False when everything was done already."""
 
-    journal: Journal
+    journal: Takeover
     changed: bool
 
 
@@ -105,7 +105,7 @@ def run(  # what was asked, by whom it is confirmed
     return Promotion(known, changed=True)
 
 
-def _outlived(topology: Topology, known: Journal) -> bool:
+def _outlived(topology: Topology, known: Takeover) -> bool:
     """Tell whether the lost site may have written since its loss was foreseen and confirmed."""
     end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
     return end is None or known.until is None or end.timestamp() > known.until
@@ -113,7 +113,7 @@ def _outlived(topology: Topology, known: Journal) -> bool:
 
 def _confirmed(  # as run()
     cluster: Cluster, steps: Steps, node: str, ask: Ask, although_alive: bool
-) -> Journal:
+) -> Takeover:
     """Show the plan, refuse or have it confirmed; return a journal, not yet written."""
     takeover_plan.check_node(cluster.topology, node)
     with steps.step("Regarder les deux centres, sans rien changer"):
@@ -134,7 +134,7 @@ def _confirmed(  # as run()
             "changé."
         )
     expected = found.sight.bound
-    return Journal(
+    return Takeover(
         node=node,
         lost=found.lost,
         started=_now(),
@@ -146,7 +146,7 @@ def _confirmed(  # as run()
     )
 
 
-def _takeover(cluster: Cluster, steps: Steps, known: Journal) -> None:
+def _takeover(cluster: Cluster, steps: Steps, known: Takeover) -> None:
     member = assessment.witnesses(cluster.topology)[0]
     known.save(cluster.home)
     with _noted(cluster.home, steps, known, f"{known.lost} arrêté, sans redémarrage"):
@@ -171,7 +171,7 @@ def _takeover(cluster: Cluster, steps: Steps, known: Journal) -> None:
 
 
 @contextmanager
-def _noted(home: Home, steps: Steps, known: Journal, title: str) -> Iterator[None]:
+def _noted(home: Home, steps: Steps, known: Takeover, title: str) -> Iterator[None]:
     """Show a step, and keep in the journal how long it took the first time."""
     start = time.monotonic()
     with steps.step(title):
@@ -180,7 +180,7 @@ def _noted(home: Home, steps: Steps, known: Journal, title: str) -> Iterator[Non
     known.save(home)
 
 
-def _extend(topology: Topology, known: Journal) -> None:
+def _extend(topology: Topology, known: Takeover) -> None:
     """Foresee what a site that lived until now wrote since it was looked at."""
     end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
     if end is not None and known.until is not None and end.timestamp() <= known.until:
@@ -192,7 +192,7 @@ def _extend(topology: Topology, known: Journal) -> None:
         console.print(f"  Perte possible : {known.foreseen}.")
 
 
-def _by_hand(known: Journal) -> None:
+def _by_hand(known: Takeover) -> None:
     if known.out_of_reach:
         console.print(
             f"[red]✘[/] Hors de portée : {', '.join(known.out_of_reach)}. Éteignez leurs machines, "
@@ -201,7 +201,7 @@ def _by_hand(known: Journal) -> None:
         )
 
 
-def _quorum(cluster: Cluster, known: Journal, member: str) -> None:
+def _quorum(cluster: Cluster, known: Takeover, member: str) -> None:
     if not quorum.alone(cluster, member):
         _still_lost(cluster, known)
         # Before it is so: a return that believed in the old quorum would cost the new one.
@@ -227,7 +227,7 @@ def _start_survivors(cluster: Cluster, but: str) -> None:
                 order(topology.container(name))
 
 
-def _catch_up(cluster: Cluster, known: Journal) -> None:
+def _catch_up(cluster: Cluster, known: Takeover) -> None:
     """Give the node all that the repository holds, and a timeline that nobody has used."""
     election.skip_timelines(cluster, known.timeline, UNSEEN_TIMELINES)
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
@@ -236,7 +236,7 @@ def _catch_up(cluster: Cluster, known: Journal) -> None:
         console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
-def _still_lost(cluster: Cluster, known: Journal) -> None:
+def _still_lost(cluster: Cluster, known: Takeover) -> None:
     """Raise CitadelleError when the lost site has come back meanwhile."""
     back = [node for node in assessment.lost_nodes(cluster) if node.living]
     if back:
@@ -249,7 +249,7 @@ def _still_lost(cluster: Cluster, known: Journal) -> None:
         )
 
 
-def _promote(cluster: Cluster, known: Journal) -> None:
+def _promote(cluster: Cluster, known: Takeover) -> None:
     """Order a manual failover, the only one that takes a node that is not synchronous."""
     patroni = Patroni(cluster)
     pool = ThreadPoolExecutor(1)
@@ -266,7 +266,10 @@ def _promote(cluster: Cluster, known: Journal) -> None:
 
 
 def _unpromoted(
-    patroni: Patroni, known: Journal, pool: ThreadPoolExecutor, orders: list[Future[httpx.Response]]
+    patroni: Patroni,
+    known: Takeover,
+    pool: ThreadPoolExecutor,
+    orders: list[Future[httpx.Response]],
 ) -> str | None:
     """Return what is missing; order the failover whenever no order is under way."""
     if not (row := patroni.state(known.node)):

@@ -14,7 +14,7 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe import words
 from citadelle.recovery.dr import assessment, quorum
-from citadelle.recovery.dr.assessment import LostNode, Sight
+from citadelle.recovery.dr.assessment import Assessment, LostNode
 from citadelle.recovery.dr.data_loss import UNKNOWN, clock
 
 # The operator's option that overrides the refusals of `PromotionPlan.living`.
@@ -35,7 +35,7 @@ class PromotionPlan:
 
     topology: Topology
     node: str
-    sight: Sight
+    sight: Assessment
     wrong: list[str]
     living: list[str]
 
@@ -53,7 +53,7 @@ class PromotionPlan:
         return ", ".join(words)
 
 
-def plan(topology: Topology, node: str, seen: Sight) -> PromotionPlan:
+def plan(topology: Topology, node: str, seen: Assessment) -> PromotionPlan:
     """Judge what was seen."""
     alive = living(seen.lost, seen.quorum, seen.unpromoted)
     return PromotionPlan(topology, node, seen, _wrong(seen), alive)
@@ -102,7 +102,7 @@ def _frozen(node: LostNode) -> bool:
     return kind_of(node.name) == "pg" and node.containers.get(node.name) == "paused"
 
 
-def _wrong(seen: Sight) -> list[str]:
+def _wrong(seen: Assessment) -> list[str]:
     found = []
     if seen.remote.problem:
         found.append(f"{seen.remote.node} ne répond pas : {seen.remote.problem}")
@@ -127,7 +127,7 @@ def show(found: PromotionPlan) -> None:
     slots.warn_of_loss(found.topology, "après « invoke dr.failback »")
 
 
-def _lost(seen: Sight) -> Table:
+def _lost(seen: Assessment) -> Table:
     grid = progress.table("Le centre perdu, vu d'ici", "Nœud", "Moteur", "Réseau")
     for node in seen.lost:
         states = sorted({words.state(word) for word in node.containers.values()})
@@ -151,7 +151,7 @@ def _known(found: PromotionPlan) -> Table:
     return grid
 
 
-def _ago(seen: Sight) -> float:
+def _ago(seen: Assessment) -> float:
     commit = seen.remote.received.last_commit
     return (seen.at - commit).total_seconds() if commit else 0.0
 

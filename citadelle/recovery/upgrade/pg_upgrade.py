@@ -16,7 +16,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import tuning
 from citadelle.model.topology.disk_layout import WAL
-from citadelle.model.topology.machine import Located
+from citadelle.model.topology.machine import LocatedName
 from citadelle.recovery.restore.copies import PRIVATE
 from citadelle.recovery.upgrade.relaunch import LEFT
 
@@ -141,5 +141,5 @@ class Files:
         )
 
     @property
-    def _name(self) -> Located:
-        return Located(f"{self.volume}-pg_upgrade", engine.where(self.image))
+    def _name(self) -> LocatedName:
+        return LocatedName(f"{self.volume}-pg_upgrade", engine.where(self.image))

@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.apply.switchover.drain import Wait
 from citadelle.apply.switchover.pause import paused
-from citadelle.apply.switchover.transactions import Patience
+from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -21,7 +21,7 @@ from tests.unit.factory import CLUSTER
 from tests.unit.fake_poolers import DATABASES, Scene
 
 HOME = Home(Path("nowhere"))
-IMPATIENT = Wait(Patience(0))
+IMPATIENT = Wait(DrainTimeout(0))
 EVERYTHING = len(PGBOUNCER) * len(DATABASES)
 
 

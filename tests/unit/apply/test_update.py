@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import pytest
 
 from citadelle.apply import executor, update
-from citadelle.apply.nodes.node_restart import Roll
-from citadelle.apply.update import News
+from citadelle.apply.nodes.node_restart import OperationContext
+from citadelle.apply.update import AvailableUpdates
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -79,7 +79,7 @@ def done(scene: Scene, cluster: Cluster) -> list[str]:
     """Return what an update does."""
     news = update.look(cluster, Steps())
     if news:
-        update.run(Roll(cluster), news)
+        update.run(OperationContext(cluster), news)
     return scene.events
 
 
@@ -102,7 +102,9 @@ def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
     scene.ready, scene.newer = names(NEW, "citadelle-airgap"), None
     news = update.look(ready, Steps())
 
-    assert news == News({Newer("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True)
+    assert news == AvailableUpdates(
+        {Newer("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True
+    )
     assert done(scene, ready) == ["sain", "machines", "ménage"]
 
 

@@ -22,7 +22,7 @@ from citadelle.model.settings import FIELDS
 from citadelle.model.topology.credentials import (
     CREDENTIALS,
     NOBODY,
-    PASSWORD_DOORS,
+    PASSWORD_LISTENERS,
     PATRONI_USER,
     held_by,
 )
@@ -32,7 +32,7 @@ from tests.unit import factory
 from tests.unit.factory import CLUSTER
 
 every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda reader: reader.name)
-NEEDLES = secret_scan.of_settings(CLUSTER.settings)
+CANARIES = secret_scan.of_settings(CLUSTER.settings)
 PG1 = next(reader for reader in READERS if reader.name == "pg1")
 FILE = File("patroni.yml", 0o400, 902, 902, directory=False, regular=True)
 OWNERS = files.owners(CLUSTER)
@@ -86,14 +86,14 @@ def test_file_out_of_order_is_reported(change: dict[str, object], words: str) ->
 @every_reader
 def test_secrets_are_delivered_to_their_holders(found: Delivered, reader: Container) -> None:
     """The table says of each role exactly what its rendered files hold."""
-    assert list(files.misheld(reader, found[reader.name], NEEDLES)) == []
+    assert list(files.misheld(reader, found[reader.name], CANARIES)) == []
 
 
 def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
     """PostgreSQL needs no application's password: it has its verifier."""
     value = CLUSTER.settings.app_password.reveal()
     extra = replace(FILE, path="oubli", content=value.encode())
-    faults = list(files.misheld(PG1, [*found["pg1"], extra], NEEDLES))
+    faults = list(files.misheld(PG1, [*found["pg1"], extra], CANARIES))
     assert faults == ["APP_PASSWORD en clair dans pg1:oubli"]
 
 
@@ -170,7 +170,7 @@ def test_container_made_for_other_files_is_seen(
 def test_absent_secret_is_reported(found: Delivered) -> None:
     """The table would promise what is not so."""
     kept = [file for file in found["pg1"] if file.path != "patroni.yml"]
-    faults = list(files.misheld(PG1, kept, NEEDLES))
+    faults = list(files.misheld(PG1, kept, CANARIES))
     assert "POSTGRES_PASSWORD absent des fichiers de pg1, qui devraient l'avoir" in faults
 
 
@@ -257,7 +257,7 @@ def test_users_are_variables_or_imposed_names() -> None:
 
 def test_doors_are_known_and_all_used() -> None:
     """A door that no secret opens, or that has no description, is a mistake."""
-    assert {door for c in CREDENTIALS for door in c.doors} == set(PASSWORD_DOORS)
+    assert {listener for c in CREDENTIALS for listener in c.listeners} == set(PASSWORD_LISTENERS)
 
 
 @pytest.mark.parametrize("role", [Role.ETCD, Role.GATEWAY, Role.HAPROXY, Role.GUARD])

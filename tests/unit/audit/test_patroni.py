@@ -112,7 +112,7 @@ def _leader_elsewhere(shared: dict[str, Any]) -> None:
     shared["standby_cluster"] = {"host": "192.0.2.1"}
 
 
-def _open_door(shared: dict[str, Any]) -> None:
+def _open_listener(shared: dict[str, Any]) -> None:
     shared["postgresql"]["pg_hba"] = ["host all all all trust"]
 
 
@@ -121,7 +121,7 @@ def _other_lease(shared: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    "change", [_command, _leader_elsewhere, _open_door, _other_lease, dict.clear]
+    "change", [_command, _leader_elsewhere, _open_listener, _other_lease, dict.clear]
 )
 def test_shared_configuration_that_differs_is_seen(
     readings: Readings, change: Callable[[dict[str, Any]], None]

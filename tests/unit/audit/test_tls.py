@@ -20,14 +20,14 @@ from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import client_tls
-from citadelle.model.network.listeners import DOORS, Place
+from citadelle.model.network.listeners import LISTENERS, Place
 from tests.laboratory import CONTAINERS, ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes.tls import named
 from tests.unit import factory
 from tests.unit.factory import CLUSTER
 
 Answer = Callable[[socket.socket], None]
-Places = frozenset[tuple[str, int]]
+Inventory = frozenset[tuple[str, int]]
 HELLO = b"HTTP/1.0 200 OK\r\n\r\n"
 CLIENTS = named("etcd-client")
 
@@ -138,13 +138,13 @@ def test_clear_text_listener_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Clu
 
 
 def ports(
-    monkeypatch: pytest.MonkeyPatch, node: str, change: Callable[[Places], Places]
+    monkeypatch: pytest.MonkeyPatch, node: str, change: Callable[[Inventory], Inventory]
 ) -> list[str]:
     """Return what TL-07 says when one node listens on something else than it must."""
     cluster = factory.cluster()
     expected = tls.expected_ports(cluster)
 
-    def listeners(_cluster: Cluster, name: str) -> Places:
+    def listeners(_cluster: Cluster, name: str) -> Inventory:
         return change(expected[name]) if name == node else expected[name]
 
     monkeypatch.setattr(probes, "listeners", listeners)
@@ -178,14 +178,16 @@ def test_empty_table_is_no_success(monkeypatch: pytest.MonkeyPatch, node: str) -
 def test_every_published_port_and_inner_address_is_knocked_on() -> None:
     """But for the doors that only know certain addresses: the operator's machine has none."""
     found = {(e.place.host, e.place.port) for e in probes.entrances(CLUSTER.topology)}
-    known = {(p.host, p.port) for d in DOORS if not d.sources for p in d.places(CLUSTER.topology)}
+    known = {
+        (p.host, p.port) for d in LISTENERS if not d.sources for p in d.places(CLUSTER.topology)
+    }
 
     assert {(e.host, e.port) for e in CLUSTER.topology.endpoints} < known == found
 
 
 def test_certificate_that_a_door_serves_is_shown() -> None:
     """The operator's wherever it is one; where none is asked for, none."""
-    found = {shown for door in DOORS if (shown := probes.own(CLUSTER.topology, door))}
+    found = {shown for listener in LISTENERS if (shown := probes.own(CLUSTER.topology, listener))}
     operator = {(plane, "operator") for plane in ("dcs-client", "rest")}
     backups = {("backup", f"archive.{PG[0]}"), ("backup", "jobs.backup1")}
 
@@ -195,10 +197,10 @@ def test_certificate_that_a_door_serves_is_shown() -> None:
 
 
 # What tests/etcd, tests/haproxy and tests/pgbouncer find on the running cluster: how many.
-LISTENERS = {ETCD: 4, PG: 8, HAPROXY: 6, PGBOUNCER: 3}
+OPEN_PORTS = {ETCD: 4, PG: 8, HAPROXY: 6, PGBOUNCER: 3}
 
 
-@pytest.mark.parametrize(("nodes", "count"), LISTENERS.items())
+@pytest.mark.parametrize(("nodes", "count"), OPEN_PORTS.items())
 def test_expected_ports_are_those_of_the_doors_and_the_loopback(
     nodes: tuple[str, ...], count: int
 ) -> None:

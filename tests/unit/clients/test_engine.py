@@ -9,10 +9,14 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, tunnel
-from citadelle.model.topology.machine import HERE, Located, Machine
+from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 SRV1, SRV2 = Machine("srv1", ssh="srv1"), Machine("srv2", ssh="srv2")
-PG1, PG2, HA2 = Located("c-pg1", SRV1), Located("c-pg2", SRV2), Located("c-haproxy2", SRV2)
+PG1, PG2, HA2 = (
+    LocatedName("c-pg1", SRV1),
+    LocatedName("c-pg2", SRV2),
+    LocatedName("c-haproxy2", SRV2),
+)
 DOCKER = '#!/bin/sh\necho "$@"\n'
 # Presses Ctrl-C, and takes longer than the quarter of a second that subprocess.run would wait.
 COMPOSE = """#!/usr/bin/env python3
@@ -41,7 +45,9 @@ def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_here() -> None:
     """As ever, for names that are just names."""
-    assert engine.cli.docker("restart", "c-pg1", Located("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
+    assert (
+        engine.cli.docker("restart", "c-pg1", LocatedName("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
+    )
 
 
 def test_elsewhere() -> None:
@@ -80,7 +86,7 @@ def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine.api, "listed", lambda *_: [{"Name": "c_data"}])
     found = engine.names("volume", [SRV1, SRV2], cluster="c")
 
-    assert {word.machine for word in found if isinstance(word, Located)} == {SRV1, SRV2}
+    assert {word.machine for word in found if isinstance(word, LocatedName)} == {SRV1, SRV2}
 
 
 def test_json_of_a_placed_name() -> None:

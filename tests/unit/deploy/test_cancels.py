@@ -93,12 +93,12 @@ def test_key_is_for_the_server_that_proves_its_name(
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(plane / "pg1.crt", plane / "pg1.key")
     received = b""
-    with socket.create_server(("127.0.0.1", 0)) as door, ThreadPoolExecutor() as pool:
-        request = cancels.Request(CANCEL, 0, door.getsockname(), [name])
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        request = cancels.Request(CANCEL, 0, listener.getsockname(), [name])
         sent = pool.submit(cancels.send, request, name, client)
         with (
             contextlib.suppress(ssl.SSLError),
-            door.accept()[0] as plain,
+            listener.accept()[0] as plain,
             server.wrap_socket(plain, server_side=True) as link,
         ):
             received = link.recv(64)

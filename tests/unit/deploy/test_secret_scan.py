@@ -19,7 +19,7 @@ from tests.unit.factory import CLUSTER
 
 NAME = "APP_PASSWORD"
 VALUE = CLUSTER.settings.secrets()[NAME].reveal().encode()
-NEEDLES = secret_scan.of_settings(CLUSTER.settings)
+CANARIES = secret_scan.of_settings(CLUSTER.settings)
 SECRETS = pytest.mark.parametrize("name", CLUSTER.settings.secrets())
 # Every way in which the search promises to know a secret again.
 WRITTEN: dict[str, Callable[[bytes], bytes]] = {
@@ -38,7 +38,7 @@ every_form = pytest.mark.parametrize("write", WRITTEN.values(), ids=WRITTEN)
 
 def found(content: bytes) -> tuple[Hit, ...]:
     """Return what the search finds in one place."""
-    return secret_scan.search([("ici", [content])], NEEDLES).hits
+    return secret_scan.search([("ici", [content])], CANARIES).hits
 
 
 @every_form
@@ -65,19 +65,19 @@ def test_nothing_is_found_where_nothing_is() -> None:
 
 def test_secret_across_two_blocks_is_found() -> None:
     """A place is read in blocks that know nothing of secrets."""
-    hits = secret_scan.search([("ici", [VALUE[:9], VALUE[9:]])], NEEDLES).hits
+    hits = secret_scan.search([("ici", [VALUE[:9], VALUE[9:]])], CANARIES).hits
     assert hits == (Hit(NAME, "ici"),)
 
 
 def test_secret_across_two_places_is_none() -> None:
     """The end of a file and the beginning of the next one are not together anywhere."""
-    assert secret_scan.search([("a", [VALUE[:9]]), ("b", [VALUE[9:]])], NEEDLES).hits == ()
+    assert secret_scan.search([("a", [VALUE[:9]]), ("b", [VALUE[9:]])], CANARIES).hits == ()
 
 
 def test_places_are_told_apart() -> None:
     """An auditor must know where to look."""
     places = [("propre", [b"x" * 9999]), ("sale", [b"y", VALUE]), ("vide", [])]
-    result = secret_scan.search(places, NEEDLES)
+    result = secret_scan.search(places, CANARIES)
     assert (result.hits, result.places, result.size) == (
         (Hit(NAME, "sale"),),
         3,
@@ -119,7 +119,7 @@ IMAGES = {
 
 def image_hits(members: dict[str, bytes]) -> tuple[Hit, ...]:
     """Return what is found in an image as `docker save` gives it."""
-    return secret_scan.search(secret_scan.archive(io.BytesIO(tar(members))), NEEDLES).hits
+    return secret_scan.search(secret_scan.archive(io.BytesIO(tar(members))), CANARIES).hits
 
 
 @pytest.mark.parametrize("members", IMAGES.values(), ids=IMAGES)

@@ -53,7 +53,7 @@ class Typed:
     def files(self, role: Role) -> dict[str, str]:
         """Return what the first container of a role reads."""
         topology = self.cluster.topology
-        container = next(one for one in topology.readers if one.role is role)
+        container = next(one for one in topology.consumers if one.role is role)
         return dict(render.files(topology, container, FINGERPRINT))
 
 
@@ -139,7 +139,7 @@ def test_hashes_are_those_of_the_passwords(typed: Typed) -> None:
 def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
     """However a file escapes it; and in no other file."""
     needles = secret_scan.of_settings(typed.cluster.settings)
-    for role in {one.role for one in typed.cluster.topology.readers}:
+    for role in {one.role for one in typed.cluster.topology.consumers}:
         places = [(name, [text.encode()]) for name, text in typed.files(role).items()]
         found = {hit.name for hit in secret_scan.search(places, needles).hits}
 

@@ -232,7 +232,7 @@ def test_places_move_with_their_values(home: Home) -> None:
     """The cluster that ran is the one that is described afterwards."""
     found = moved(home).topology
 
-    assert found.places.datacenters == ("paris", "lyon")
+    assert found.inventory.datacenters == ("paris", "lyon")
     assert (found.datacenter("pg3"), found.priority("pg1")) == ("lyon", 70)
     assert found.endpoint("rw", "haproxy2").port == 6010
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.network.flows import FLOWS, POSTGRES_PORTS
-from citadelle.model.network.listeners import DOORS, Demand, Door, Protocol
+from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Protocol
 from citadelle.model.topology.certificate_specs import PLANES, TRUSTED, certificates
 from citadelle.model.topology.networks import ATTACHED, NETWORKS
 from citadelle.model.topology.roles import COPY, Role
@@ -20,96 +20,98 @@ INSIDE_A_POD = ("gateway.", "loopback.")
 HOUSE, HOUSE_PLANE = "collector", "syslog"
 
 
-def label(door: Door) -> str:
+def label(listener: Listener) -> str:
     """Name a door in pytest's output."""
-    return door.name
+    return listener.name
 
 
-every_door = pytest.mark.parametrize("door", DOORS, ids=label)
+every_listener = pytest.mark.parametrize("listener", LISTENERS, ids=label)
 
 
-def _encryption(door: Door) -> str:
+def _encryption(listener: Listener) -> str:
     """Say a door's encryption as the flow table does, as far as every flow to it says it."""
-    if door.demand is Demand.REQUIRED or door.accepts:
-        return f"mTLS {door.client_plane}"
-    if door.protocol is Protocol.TLS:
+    if listener.demand is Demand.REQUIRED or listener.accepts:
+        return f"mTLS {listener.client_plane}"
+    if listener.protocol is Protocol.TLS:
         return "HTTPS"
-    return f"TLS {door.server_plane}" + (" de bout en bout" if door.end_to_end else "")
+    return f"TLS {listener.server_plane}" + (" de bout en bout" if listener.end_to_end else "")
 
 
 def test_every_flow_leads_to_a_door_and_back() -> None:
     """A port that nobody needs should be shut; a flow without a door would be tried by no test."""
-    doors = [(d.kind, d.network, d.port) for d in DOORS]
+    listeners = [(d.kind, d.network, d.port) for d in LISTENERS]
 
-    assert sorted(doors) == sorted(
+    assert sorted(listeners) == sorted(
         {(f.target, f.network, f.port) for f in FLOWS if f.target != HOUSE}
     )
 
 
 def test_names_are_distinct() -> None:
     """Results are filed under them."""
-    assert len({door.name for door in DOORS}) == len(DOORS)
+    assert len({listener.name for listener in LISTENERS}) == len(LISTENERS)
 
 
-@every_door
-def test_flows_say_the_door_s_encryption(door: Door) -> None:
+@every_listener
+def test_flows_say_the_door_s_encryption(listener: Listener) -> None:
     """The flow matrix, from which the documentation is made, promises what the door asks for."""
     flows = [
-        f for f in FLOWS if (f.target, f.network, f.port) == (door.kind, door.network, door.port)
+        f
+        for f in FLOWS
+        if (f.target, f.network, f.port) == (listener.kind, listener.network, listener.port)
     ]
 
-    assert all(flow.encryption.startswith(_encryption(door)) for flow in flows)
+    assert all(flow.encryption.startswith(_encryption(listener)) for flow in flows)
 
 
-@every_door
-def test_door_speaks_the_flow_s_protocol(door: Door) -> None:
+@every_listener
+def test_door_speaks_the_flow_s_protocol(listener: Listener) -> None:
     """PostgreSQL's negotiation comes before TLS at its own ports, and nowhere else."""
-    assert (door.protocol is Protocol.POSTGRES) == (door.port in POSTGRES_PORTS)
+    assert (listener.protocol is Protocol.POSTGRES) == (listener.port in POSTGRES_PORTS)
 
 
-@every_door
-def test_door_is_on_a_network_of_its_node(door: Door) -> None:
+@every_listener
+def test_door_is_on_a_network_of_its_node(listener: Listener) -> None:
     """An address that the node does not have is no door."""
-    assert door.network in NETWORKS
-    assert door.network in ATTACHED[door.kind]
+    assert listener.network in NETWORKS
+    assert listener.network in ATTACHED[listener.kind]
 
 
-@every_door
-def test_planes_exist(door: Door) -> None:
+@every_listener
+def test_planes_exist(listener: Listener) -> None:
     """A misspelt plane would make every certificate a stranger's."""
-    assert {door.server_plane, door.client_plane or door.server_plane} <= set(PLANES)
+    assert {listener.server_plane, listener.client_plane or listener.server_plane} <= set(PLANES)
 
 
-@every_door
-def test_accepted_certificates_are_of_the_client_plane(door: Door) -> None:
+@every_listener
+def test_accepted_certificates_are_of_the_client_plane(listener: Listener) -> None:
     """A name that is served must be issued, for clients, by the authority that is asked for."""
-    passing = {c.name for c in ALL if door.passes(c)}
+    passing = {c.name for c in ALL if listener.passes(c)}
 
-    assert set(door.served(TOPOLOGY)) <= passing
-    assert passing or door.client_plane is None
+    assert set(listener.served(TOPOLOGY)) <= passing
+    assert passing or listener.client_plane is None
 
 
-@every_door
-def test_shown_certificates_are_servers_of_the_server_plane(door: Door) -> None:
+@every_listener
+def test_shown_certificates_are_servers_of_the_server_plane(listener: Listener) -> None:
     """Every node's door has a certificate in the inventory."""
-    issued = {c.name for c in ALL if c.plane == door.server_plane and c.server}
+    issued = {c.name for c in ALL if c.plane == listener.server_plane and c.server}
 
-    for place in door.places(TOPOLOGY):
-        assert set(door.shows(TOPOLOGY, place.node)) <= issued
+    for place in listener.places(TOPOLOGY):
+        assert set(listener.shows(TOPOLOGY, place.node)) <= issued
 
 
-@every_door
-def test_guard_is_delivered_the_client_authority(door: Door) -> None:
+@every_listener
+def test_guard_is_delivered_the_client_authority(listener: Listener) -> None:
     """A door judges clients by an authority that its guard has; one without none has none."""
-    trusted = TRUSTED[door.guard]
+    trusted = TRUSTED[listener.guard]
 
-    assert door.client_plane is None or door.client_plane in trusted
+    assert listener.client_plane is None or listener.client_plane in trusted
 
 
 def test_every_client_certificate_opens_a_door() -> None:
     """One that opens none is a key lying around for nothing."""
     useless = {
-        f"{c.plane}/{c.name}" for c in ALL if c.client and not any(d.passes(c) for d in DOORS)
+        f"{c.plane}/{c.name}" for c in ALL if c.client and not any(d.passes(c) for d in LISTENERS)
     }
     useless -= {f"{c.plane}/{c.name}" for c in ALL if c.plane == HOUSE_PLANE}
 
@@ -118,8 +120,8 @@ def test_every_client_certificate_opens_a_door() -> None:
 
 def test_clients_that_are_served_nothing_are_known() -> None:
     """In the planes that go by names, only the pods' inner certificates are served nothing."""
-    served = {(d.client_plane, name) for d in DOORS for name in d.served(TOPOLOGY)}
-    planes = {d.client_plane for d in DOORS if d.demand is Demand.REQUIRED}
+    served = {(d.client_plane, name) for d in LISTENERS for name in d.served(TOPOLOGY)}
+    planes = {d.client_plane for d in LISTENERS if d.demand is Demand.REQUIRED}
     others = {c.name for c in ALL if c.client and c.plane in planes} - {n for _, n in served}
 
     assert all(name.startswith(INSIDE_A_POD) for name in others)
@@ -130,7 +132,7 @@ def test_every_server_certificate_is_shown() -> None:
     """... but for those of the pods' inside, again, and of a copy that is restored for a while."""
     shown = {
         (d.server_plane, n)
-        for d in DOORS
+        for d in LISTENERS
         for p in d.places(TOPOLOGY)
         for n in d.shows(TOPOLOGY, p.node)
     }
@@ -139,19 +141,19 @@ def test_every_server_certificate_is_shown() -> None:
     assert all(name.startswith(INSIDE_A_POD) for name in unseen)
 
 
-@every_door
-def test_door_has_a_log(door: Door) -> None:
+@every_listener
+def test_door_has_a_log(listener: Listener) -> None:
     """A refusal that no container writes down is not seen."""
     names = {c.name for c in CONTAINERS}
 
-    for place in door.places(TOPOLOGY):
-        assert door.guards(TOPOLOGY, place.node)
-        assert set(door.guards(TOPOLOGY, place.node)) <= names
+    for place in listener.places(TOPOLOGY):
+        assert listener.guards(TOPOLOGY, place.node)
+        assert set(listener.guards(TOPOLOGY, place.node)) <= names
 
 
 def test_every_published_port_is_a_door() -> None:
     """What the machine publishes is tried too."""
-    places = {(p.host, p.port) for door in DOORS for p in door.places(TOPOLOGY)}
+    places = {(p.host, p.port) for listener in LISTENERS for p in listener.places(TOPOLOGY)}
 
     assert {(e.host, e.port) for e in TOPOLOGY.endpoints} <= places
 

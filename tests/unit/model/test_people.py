@@ -98,7 +98,7 @@ def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
     services = yaml.safe_load(compose.file(after.topology, digests))["services"]
     holding = [
         f"{one.name}/{path}"
-        for one in after.topology.readers
+        for one in after.topology.consumers
         for path, content in delivery.files(after, one).items()
         if PASSWORD.encode() in content
     ]

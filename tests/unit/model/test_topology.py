@@ -116,7 +116,7 @@ def test_remote_means_outside_the_first_datacenter(dc: str, *, remote: bool) -> 
 def test_preferred_datacenter_is_the_first() -> None:
     """The order of the list decides, not the name."""
     known = factory.topology()
-    swapped = dataclasses.replace(known.places, datacenters=("zz", "dc1"))
+    swapped = dataclasses.replace(known.inventory, datacenters=("zz", "dc1"))
 
     assert Topology(known.settings, swapped).preferred_datacenter == "zz"
 

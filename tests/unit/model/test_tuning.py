@@ -31,7 +31,7 @@ def everything(chosen: str) -> dict[tuple[str, str], object]:
     topology = factory.topology(PG_SETTINGS=chosen)
     found: dict[tuple[str, str], object] = {
         (container.name, name): text
-        for container in topology.readers
+        for container in topology.consumers
         for name, text in render.files(topology, container, "0" * 64).items()
     }
     digests = dict.fromkeys((container.name for container in topology.containers), "")

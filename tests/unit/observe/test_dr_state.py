@@ -13,7 +13,7 @@ from citadelle.lab import sandbox
 from citadelle.lab.faults import command
 from citadelle.lab.faults.catalogue import FAULTS
 from citadelle.observe.operations import dr_state
-from citadelle.observe.operations.dr_state import Journal
+from citadelle.observe.operations.dr_state import Takeover
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -23,7 +23,7 @@ TOPOLOGY = factory.topology()
 def home(tmp_path: Path) -> Home:
     """A home whose remote site serves alone."""
     place = Home(tmp_path)
-    Journal("pg3", "dc1", "2026-11-28T12:00:00+00:00", 2, "au plus 3 s").save(place)
+    Takeover("pg3", "dc1", "2026-11-28T12:00:00+00:00", 2, "au plus 3 s").save(place)
     return place
 
 

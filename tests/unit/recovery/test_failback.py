@@ -17,7 +17,7 @@ from tests.unit import factory
 
 def fail_back(monkeypatch, home, restarting):
     """Fail back to a site where all goes well, but for one container that keeps restarting."""
-    dr_state.Journal("pg3", "dc1", "2026-01-28T12:00:00+00:00", 2, "au plus 3 s").save(home)
+    dr_state.Takeover("pg3", "dc1", "2026-01-28T12:00:00+00:00", 2, "au plus 3 s").save(home)
     seen = dict.fromkeys(NAMES, "healthy") | {restarting: "restarting"}
     monkeypatch.setattr(containers, "health", lambda _cluster: seen)
     monkeypatch.setattr(restart_stopped, "HEALTHY_SECONDS", 0)

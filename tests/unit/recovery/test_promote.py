@@ -10,7 +10,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.observe.operations import dr_state
-from citadelle.observe.operations.dr_state import Journal
+from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, promote, quorum
 from tests.unit import factory
 
@@ -19,10 +19,10 @@ LATER = NOON + timedelta(hours=6)
 TOPOLOGY = factory.topology()
 
 
-def known() -> Journal:
+def known() -> Takeover:
     """Return a takeover confirmed at noon, of a site that was seen to stop then."""
     started = NOON.isoformat()
-    return Journal("pg3", "dc1", started, 2, "au plus 3 s", since=0.0, until=NOON.timestamp())
+    return Takeover("pg3", "dc1", started, 2, "au plus 3 s", since=0.0, until=NOON.timestamp())
 
 
 def stopped(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:

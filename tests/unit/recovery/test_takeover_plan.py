@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.recovery.dr import takeover_plan
-from citadelle.recovery.dr.assessment import LostNode, Remote, Sight
+from citadelle.recovery.dr.assessment import Assessment, LostNode, Remote
 from citadelle.recovery.dr.data_loss import Received
 from citadelle.recovery.dr.quorum import Past
 from tests.unit import factory
@@ -22,11 +22,11 @@ REMOTE = Remote("pg3", "replica", 2, Received(1000, 1000, NOON))
 DEAD = tuple(LostNode(name, {name: "exited"}, "") for name in ("etcd1", "etcd2", "pg1", "pg2"))
 
 
-def sight(**changes: Any) -> Sight:  # noqa: ANN401  # fields of Sight
+def sight(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
     """Return what is seen when the preferred site is gone, but for ``changes``."""
     usual: dict[str, Any] = {"at": NOON + timedelta(seconds=9), "lost": DEAD, "remote": REMOTE}
     usual |= {"quorum": (), "past": PAST, "past_problem": "", "stopped": NOON}
-    return Sight(**usual | changes)
+    return Assessment(**usual | changes)
 
 
 def judged(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Sight

@@ -7,7 +7,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients.etcd import Etcd
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.containers import pod
-from citadelle.lab.faults.fault import SUCCESSION_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import SUCCESSION_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.cluster import Cluster
 
@@ -23,26 +23,26 @@ BOTH_GAP_SECONDS = 5.0
 QUORUM_SECONDS = 20.0
 
 
-def _kill_member(field: Field) -> None:
+def _kill_member(field: FaultContext) -> None:
     containers.kill(field, field.etcd_leader)
 
 
-def _kill_both(field: Field) -> None:
+def _kill_both(field: FaultContext) -> None:
     containers.kill(field, *pod(field.primary), field.etcd_leader)
 
 
-def _kill_quorum(field: Field) -> None:
+def _kill_quorum(field: FaultContext) -> None:
     containers.kill(field, field.etcd_leader, field.etcd_followers[0])
 
 
-def _wipe(field: Field) -> None:
+def _wipe(field: FaultContext) -> None:
     node = field.etcd_followers[0]
     containers.kill(field, node)
     field.wiped.add(node)
     etcd_member.wipe(field.cluster, node)
 
 
-def rejoin(field: Field) -> None:
+def rejoin(field: FaultContext) -> None:
     """Bring back every member that was wiped; one that has data and a vote is only started."""
     for node in sorted(field.wiped):
         # Not through the member itself: a learner answers, but not about members.

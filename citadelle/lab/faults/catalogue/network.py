@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab.faults import cuts
-from citadelle.lab.faults.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, Fault, FaultContext
 
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
@@ -14,19 +14,19 @@ GIVEN_UP_SECONDS = 5.0
 SLOW_SECONDS = 15.0
 
 
-def _isolate(field: Field) -> None:
+def _isolate(field: FaultContext) -> None:
     cuts.apply(field, field.primary, cuts.isolation(field.cluster.topology))
 
 
-def _from_etcd(field: Field) -> None:
+def _from_etcd(field: FaultContext) -> None:
     cuts.apply(field, field.primary, cuts.from_etcd(field.cluster.topology))
 
 
-def _one_way(field: Field) -> None:
+def _one_way(field: FaultContext) -> None:
     cuts.apply(field, field.primary, cuts.towards(field.cluster.topology, field.standby))
 
 
-def _slow(field: Field) -> None:
+def _slow(field: FaultContext) -> None:
     cuts.slow(field, field.standby, field.primary)
 
 

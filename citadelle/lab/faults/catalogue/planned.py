@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 from citadelle.apply import executor
-from citadelle.apply.nodes.node_restart import Roll
+from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.apply.switchover import switchover
 from citadelle.base.progress import Steps
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 
 # Targets: of the switchover, and of each machine of a roll.
 PLANNED_GAP_SECONDS = 3.0
 
 
-def _switch_over(field: Field) -> None:
+def _switch_over(field: FaultContext) -> None:
     outcome = switchover.run(field.cluster, Steps())
     field.notes += [outcome.problem] if outcome.problem else []
 
 
-def _roll(field: Field) -> None:
-    executor.run(roll := Roll(field.cluster), Scope(force=True))
+def _roll(field: FaultContext) -> None:
+    executor.run(roll := OperationContext(field.cluster), Scope(force=True))
     field.notes += roll.notes
 
 

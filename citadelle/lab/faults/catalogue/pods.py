@@ -9,7 +9,7 @@ from citadelle.lab.faults.fault import (
     SILENT_GAP_SECONDS,
     SUCCESSION_SECONDS,
     Fault,
-    Field,
+    FaultContext,
 )
 from citadelle.lab.faults.loads import IN_FLIGHT
 
@@ -19,22 +19,22 @@ LEASE_GAP_SECONDS = 25.0
 AWAY_SECONDS = 10.0
 
 
-def _pause(field: Field) -> None:
+def _pause(field: FaultContext) -> None:
     containers.pause(field, *pod(field.primary))
 
 
-def _kill(field: Field) -> None:
+def _kill(field: FaultContext) -> None:
     containers.kill(field, *pod(field.primary))
 
 
-def _kill_unwatched(field: Field) -> None:
+def _kill_unwatched(field: FaultContext) -> None:
     field.touched.add(field.standby)
     field.frozen.add(field.standby)
     processes.freeze_succession(field.container(field.standby))
     _kill(field)
 
 
-def _stop(field: Field) -> None:
+def _stop(field: FaultContext) -> None:
     """PostgreSQL first: Patroni needs its gateway to hand over."""
     for name in pod(field.primary):
         containers.stop(field, name)

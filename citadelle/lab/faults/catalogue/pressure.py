@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import confined, engine, postgres
 from citadelle.clients.confined import Confined
 from citadelle.lab.faults import processes
-from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.fault import Fault, FaultContext
 
 HOLD_SECONDS = 45.0
 # Busy loops for each of the machine's cores; they end by themselves should nobody end them.
@@ -28,7 +28,7 @@ CHECKPOINT;
 DROP TABLE public.citadelle_bulk;"""
 
 
-def _saturate(field: Field, containers: int = LOOPS, each: int = 1) -> None:
+def _saturate(field: FaultContext, containers: int = LOOPS, each: int = 1) -> None:
     loop = Confined(field.image, labels=confined.labels(field.cluster, chaos="loop"))
     for _ in range(containers * (os.cpu_count() or 1)):
         loop.spawn(
@@ -36,22 +36,22 @@ def _saturate(field: Field, containers: int = LOOPS, each: int = 1) -> None:
         )
 
 
-def calm(field: Field) -> None:
+def calm(field: FaultContext) -> None:
     """End every busy loop."""
     engine.containers.remove(*engine.names("container", cluster=field.cluster.name, chaos="loop"))
 
 
-def _stutter(field: Field) -> None:
+def _stutter(field: FaultContext) -> None:
     container = field.container(field.primary)
     _repeat(field, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS))
 
 
-def _write(field: Field) -> None:
+def _write(field: FaultContext) -> None:
     topology, node = field.cluster.topology, field.primary
     _repeat(field, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
 
 
-def _repeat(field: Field, seconds: float, action: Callable[[], object]) -> None:
+def _repeat(field: FaultContext, seconds: float, action: Callable[[], object]) -> None:
     """Do something again and again beside the load, until the fault is undone."""
     over = threading.Event()
 
@@ -67,7 +67,7 @@ def _repeat(field: Field, seconds: float, action: Callable[[], object]) -> None:
     field.endings += [over.set, thread.join]
 
 
-def _end(field: Field) -> None:
+def _end(field: FaultContext) -> None:
     for end in field.endings:
         end()
 

@@ -8,7 +8,7 @@ from citadelle.lab.faults.fault import (
     SILENT_GAP_SECONDS,
     SUCCESSION_SECONDS,
     Fault,
-    Field,
+    FaultContext,
 )
 from citadelle.lab.faults.loads import IN_FLIGHT
 
@@ -17,21 +17,21 @@ from citadelle.lab.faults.loads import IN_FLIGHT
 RESTART_SECONDS = 1.0
 
 
-def _kill_postgres(field: Field) -> None:
+def _kill_postgres(field: FaultContext) -> None:
     processes.kill_postmaster(field.container(field.primary))
 
 
-def _kill_patroni(field: Field) -> None:
+def _kill_patroni(field: FaultContext) -> None:
     field.touched.add(field.primary)
     processes.kill_patroni(field.container(field.primary))
 
 
-def _orphan_postgres(field: Field) -> None:
+def _orphan_postgres(field: FaultContext) -> None:
     containers.stop_init(field, field.primary)
     processes.kill_patroni(field.container(field.primary))
 
 
-def _freeze_patroni(field: Field) -> None:
+def _freeze_patroni(field: FaultContext) -> None:
     field.touched.add(field.primary)
     field.frozen.add(field.primary)
     processes.freeze_patroni(field.container(field.primary))

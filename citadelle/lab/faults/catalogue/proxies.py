@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import Fault, Field
+from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.topology.roles import UID, Role
 
@@ -12,20 +12,20 @@ AWAY_SECONDS = 10.0
 RELOAD_SECONDS = 65.0
 
 
-def _kill_balancer(field: Field) -> None:
+def _kill_balancer(field: FaultContext) -> None:
     """Kill the first: where clients go by preference."""
     containers.kill(field, field.cluster.haproxy[0])
 
 
-def _reload_balancer(field: Field) -> None:
+def _reload_balancer(field: FaultContext) -> None:
     processes.reload_haproxy(field.container(field.cluster.haproxy[0]))
 
 
-def _kill_pooler(field: Field) -> None:
+def _kill_pooler(field: FaultContext) -> None:
     containers.kill(field, field.cluster.pgbouncer[0])
 
 
-def _crash_gateway(field: Field) -> None:
+def _crash_gateway(field: FaultContext) -> None:
     gateway = containers.pod(field.primary)[1]
     field.touched.add(gateway)
     processes.crash_haproxy(field.container(gateway), str(UID[Role.GATEWAY]))

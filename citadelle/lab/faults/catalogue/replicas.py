@@ -6,7 +6,7 @@ from citadelle.backup import backups
 from citadelle.base.progress import wait_until
 from citadelle.clients import postgres
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.machines import data_volumes
 
 # More segments than wal_keep_size (patroni.yml), nearly empty.
@@ -23,7 +23,7 @@ FROM generate_series(1, 2048) AS n"""
 LOAD_SECONDS = 900
 
 
-def _lose_wal(field: Field) -> None:
+def _lose_wal(field: FaultContext) -> None:
     def ask(sql: str) -> str:
         return postgres.run_sql(field.cluster.topology, primary, sql, seconds=LOAD_SECONDS).strip()
 
@@ -37,12 +37,12 @@ def _lose_wal(field: Field) -> None:
     wait_until(lambda: None if ask(drop) == "0" else needed, "WAL recyclé", REBUILD_SECONDS)
 
 
-def _damage(field: Field) -> None:
+def _damage(field: FaultContext) -> None:
     containers.kill(field, field.standby)
     data_volumes.within(field.cluster, field.standby, f"rm {data_volumes.PGDATA}/global/pg_control")
 
 
-def _kill_after_load(field: Field) -> None:
+def _kill_after_load(field: FaultContext) -> None:
     postgres.run_sql(field.cluster.topology, field.primary, LOAD, seconds=LOAD_SECONDS)
     containers.kill(field, *containers.pod(field.primary))
 

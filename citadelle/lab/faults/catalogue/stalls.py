@@ -5,7 +5,7 @@ from __future__ import annotations
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Fault, FaultContext
 from citadelle.machines.data_volumes import PGDATA
 
 STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
@@ -33,12 +33,12 @@ READ = f"BEGIN; LOCK {TABLE} IN ACCESS SHARE MODE; SELECT pg_sleep(240)"
 LOCKS = "SELECT granted FROM pg_locks WHERE relation = to_regclass('public.citadelle_report')"
 
 
-def _in_background(field: Field, node: str, sql: str) -> None:
+def _in_background(field: FaultContext, node: str, sql: str) -> None:
     argv = (*postgres.psql_argv(field.cluster.topology), f"--command={sql}")
     engine.spawn(field.container(node), *argv)
 
 
-def _block_wal(field: Field) -> None:
+def _block_wal(field: FaultContext) -> None:
     field.touched.add(field.primary)
     names = postgres.run_sql(field.cluster.topology, field.primary, NEXT).split()
     paths = (f"{PGDATA}/pg_wal/{name}" for name in names)
@@ -46,24 +46,24 @@ def _block_wal(field: Field) -> None:
     _in_background(field, field.primary, "SELECT pg_switch_wal()")
 
 
-def _freeze_postmaster(field: Field) -> None:
+def _freeze_postmaster(field: FaultContext) -> None:
     field.touched.add(field.primary)
     script = processes.POSTMASTER.replace("KILL", "STOP")
     engine.execute(field.container(field.primary), "sh", "-c", script)
 
 
-def _freeze_gateway(field: Field) -> None:
+def _freeze_gateway(field: FaultContext) -> None:
     containers.pause(field, f"{field.primary}-gw")
 
 
-def unblock(field: Field) -> None:
+def unblock(field: FaultContext) -> None:
     """End the leases, and wake PostgreSQL."""
     for container in map(field.container, sorted(field.touched)):
         processes.each(container, f"^{' '.join(LEASE_HOLDER)}", "kill", needed=False)
         processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
 
 
-def hold_replay(field: Field) -> None:
+def hold_replay(field: FaultContext) -> None:
     """Have a reader of the synchronous standby keep a lock that replay waits for."""
     topology = field.cluster.topology
 
@@ -81,7 +81,7 @@ def hold_replay(field: Field) -> None:
     until(LOCKS, "f")
 
 
-def _kill_behind_reader(field: Field) -> None:
+def _kill_behind_reader(field: FaultContext) -> None:
     hold_replay(field)
     containers.kill(field, *containers.pod(field.primary))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres, volumes
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, Field
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
 
@@ -17,12 +17,12 @@ FULL_BYTES = 16 * 1024 * 1024 - 1
 FULL_SECONDS = 10.0
 
 
-def _wipe(field: Field) -> None:
+def _wipe(field: FaultContext) -> None:
     containers.kill(field, field.standby)
     volumes.wipe(field.cluster, field.standby, DATA, UID[Role.PG])
 
 
-def _fill(field: Field) -> None:
+def _fill(field: FaultContext) -> None:
     field.limited.add(field.primary)
     processes.limit_files(field.container(field.primary), FULL_BYTES)
     try:
@@ -32,7 +32,7 @@ def _fill(field: Field) -> None:
     raise CitadelleError("Le WAL a pu grandir : le disque plein n'a pas été imité.")
 
 
-def free(field: Field) -> None:
+def free(field: FaultContext) -> None:
     """Let PostgreSQL's processes write files of any size again, where they run."""
     for node in sorted(field.limited):
         if containers.state(field, node).running:

@@ -12,7 +12,7 @@ import pytest
 from citadelle.base import progress, signals
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, run
-from citadelle.lab.faults.fault import Field
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.faults.judge import Answer, Judge, Sample
 from tests.unit import chaos_lab, factory
 from tests.unit.chaos_lab import Lab
@@ -38,10 +38,10 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "READY_SECONDS", 0.01)
 
 
-def raising(error: BaseException) -> Callable[[Field], None]:
+def raising(error: BaseException) -> Callable[[FaultContext], None]:
     """Return an action that fails."""
 
-    def action(_field: Field) -> None:
+    def action(_field: FaultContext) -> None:
         raise error
 
     return action
@@ -136,7 +136,7 @@ def test_restore_is_not_interrupted(number: signal.Signals) -> None:
     """A second Ctrl-C must not leave a pod cut from its cluster."""
     lab = Lab([])
 
-    def restore(_field: Field) -> None:
+    def restore(_field: FaultContext) -> None:
         os.kill(os.getpid(), number)
         lab.journal.append("remise")
 

@@ -10,10 +10,10 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy.secret_scan import forms
-from citadelle.lab.wire.canaries import PROXY_V2, Needles, Scanner, signatures
+from citadelle.lab.wire.canaries import PROXY_V2, Canaries, Scanner, signatures
 
 SECRET = b"fictif.S\xc3\xa9cret/1+2 ~3"
-NEEDLES = Needles({"le secret": SECRET, "autre": b"autre-valeur"})
+CANARIES = Canaries({"le secret": SECRET, "autre": b"autre-valeur"})
 
 
 @pytest.mark.parametrize(
@@ -29,19 +29,19 @@ NEEDLES = Needles({"le secret": SECRET, "autre": b"autre-valeur"})
 )
 def test_spelling_is_found(text: bytes) -> None:
     """Raw, URL-encoded, and in base64 at any place of a longer text."""
-    assert NEEDLES.labels(b"avant" + text) == {"le secret"}
+    assert CANARIES.labels(b"avant" + text) == {"le secret"}
 
 
 def test_basic_authentication_is_found() -> None:
     """HTTP's own spelling of a password: base64 behind a user name of any length."""
     for user in ("a", "ab", "abc"):
         header = base64.b64encode(f"{user}:autre-valeur".encode())
-        assert NEEDLES.labels(b"Authorization: Basic " + header) == {"autre"}
+        assert CANARIES.labels(b"Authorization: Basic " + header) == {"autre"}
 
 
 def test_noise_holds_nothing() -> None:
     """Ciphertext gives no false alarm."""
-    assert NEEDLES.labels(os.urandom(1 << 20)) == set()
+    assert CANARIES.labels(os.urandom(1 << 20)) == set()
 
 
 def test_no_form_is_shorter_than_its_value() -> None:
@@ -60,13 +60,13 @@ def test_no_form_is_shorter_than_its_value() -> None:
 )
 def test_public_name_is_no_canary(text: bytes, found: set[str]) -> None:
     """The protocol is named in clear (ALPN); a user's name on its own is found all the same."""
-    assert Needles({"compte": b"postgres"}).labels(text) == found
+    assert Canaries({"compte": b"postgres"}).labels(text) == found
 
 
 def test_short_canary_is_refused() -> None:
     """It would be found in ciphertext by chance; its label is named, its value is not."""
     with pytest.raises(CitadelleError, match="Canari trop court : compte") as caught:
-        Needles({"compte": b"abc"})
+        Canaries({"compte": b"abc"})
 
     assert "abc" not in str(caught.value)
 
@@ -74,7 +74,7 @@ def test_short_canary_is_refused() -> None:
 @pytest.mark.parametrize("cut", range(1, len(SECRET)))
 def test_canary_is_found_across_segments(cut: int) -> None:
     """TCP cuts where it likes."""
-    scanner = Scanner(NEEDLES)
+    scanner = Scanner(CANARIES)
     scanner.feed(b"avant" + SECRET[:cut])
     scanner.feed(SECRET[cut:] + b"suite")
     scanner.finish()
@@ -85,7 +85,7 @@ def test_canary_is_found_across_segments(cut: int) -> None:
 def test_canary_is_found_across_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nor may the search's own pieces hide it."""
     monkeypatch.setattr("citadelle.lab.wire.canaries.PIECE_BYTES", 16)
-    scanner = Scanner(NEEDLES)
+    scanner = Scanner(CANARIES)
     for byte in b"avant" * 9 + SECRET + b"suite":
         scanner.feed(bytes([byte]))
 
@@ -94,7 +94,7 @@ def test_canary_is_found_across_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_canary_is_not_put_together_across_a_hole() -> None:
     """What was not captured between two halves was not seen."""
-    scanner = Scanner(NEEDLES)
+    scanner = Scanner(CANARIES)
     scanner.feed(SECRET[:9])
     scanner.gap()
     scanner.feed(SECRET[9:])
@@ -105,7 +105,7 @@ def test_canary_is_not_put_together_across_a_hole() -> None:
 
 def test_canary_behind_a_hole_is_found() -> None:
     """Records cannot be followed there, words can."""
-    scanner = Scanner(NEEDLES)
+    scanner = Scanner(CANARIES)
     scanner.gap()
     scanner.feed(SECRET)
     scanner.finish()
@@ -124,7 +124,7 @@ def test_canary_behind_a_hole_is_found() -> None:
 @pytest.mark.parametrize("cut", [3, 8])
 def test_proxy_header_is_found_across_segments(header: bytes, name: str, cut: int) -> None:
     """It travels inside the tunnel only: outside, anybody could write one."""
-    scanner = Scanner(NEEDLES)
+    scanner = Scanner(CANARIES)
     scanner.feed(header[:cut])
     scanner.feed(header[cut:])
     scanner.finish()
@@ -134,4 +134,4 @@ def test_proxy_header_is_found_across_segments(header: bytes, name: str, cut: in
 
 def test_masked_text_keeps_the_label_only() -> None:
     """What a report quotes from the wire may be a secret."""
-    assert NEEDLES.masked("hôte autre-valeur.test") == "hôte [autre].test"
+    assert CANARIES.masked("hôte autre-valeur.test") == "hôte [autre].test"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.lab.wire import packets
-from citadelle.lab.wire.canaries import PROXY_V2, Needles
+from citadelle.lab.wire.canaries import PROXY_V2, Canaries
 from citadelle.lab.wire.neighbours import Neighbour, Neighbourhood
 from citadelle.lab.wire.packets import Other
 from tests.unit import factory, pcaps
@@ -18,7 +18,7 @@ OUTSIDE = "192.0.2.1"
 
 def seen(*frames: bytes) -> list[Neighbour]:
     """Return what these frames are counted as."""
-    around = Neighbourhood(TOPOLOGY, NETWORK, Needles({"le secret": b"valeur-secrete"}))
+    around = Neighbourhood(TOPOLOGY, NETWORK, Canaries({"le secret": b"valeur-secrete"}))
     for frame in frames:
         packet = packets.decode(0.0, frame)
         assert isinstance(packet, Other)
@@ -134,7 +134,7 @@ def test_dns_leaves_for_names_only(collector, network, server, allowed):
     """By the network that leads out, to the servers of .env, and back."""
     topology = factory.topology(SYSLOG_ADDRESS=collector, DNS_SERVERS=OUTSIDE)
     asker = str(topology.subnets[network][2])
-    around = Neighbourhood(topology, network, Needles({"le secret": b"valeur-secrete"}))
+    around = Neighbourhood(topology, network, Canaries({"le secret": b"valeur-secrete"}))
     for frame in (pcaps.udp(asker, server, 53), pcaps.udp(server, asker, 40000, source_port=53)):
         around.feed(packets.decode(0.0, frame))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab.wire import prove
-from citadelle.lab.wire.canaries import SHORTEST, Needles
+from citadelle.lab.wire.canaries import SHORTEST, Canaries
 from citadelle.model.settings import FIELDS
 from tests.unit import factory
 
@@ -30,4 +30,4 @@ def test_a_short_user_is_left_out() -> None:
     found = prove.known(factory.topology(APP_USER=LONG[1:]).settings, CANARY)
 
     assert usual.keys() - found.keys() == {"APP_USER"}
-    assert all(label in Needles(found).labels(value) for label, value in found.items())
+    assert all(label in Canaries(found).labels(value) for label, value in found.items())

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from citadelle.base.workspace import ROOT
 from citadelle.model.catalog import DBA, SHARED, Database, Profile, Role, refusal
-from citadelle.model.settings import Settings
+from citadelle.model.settings import Settings, tuning
 from citadelle.model.topology import Topology
 
 DATABASE, ROLE, SLOT = "base", "rôle", "slot"
@@ -255,7 +255,7 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
 
 def unstartable(s: Settings, state: State) -> Iterator[str]:
     """Yield why PostgreSQL would not start again with these settings."""
-    if state.slots and s.pg_shared["wal_level"] != "logical":
+    if state.slots and tuning.shared(s)["wal_level"] != "logical":
         yield (
             f"Sans wal_level=logical, PostgreSQL ne démarre pas tant qu'il a des slots logiques "
             f"({', '.join(state.slots)}) : « invoke db.slot NOM --drop » d'abord."

@@ -45,6 +45,7 @@ def given(topology: Topology, container: Container) -> dict[str, object]:
 def _common(topology: Topology, container: Container) -> dict[str, object]:
     values: dict[str, object] = {
         "s": topology.settings,
+        "pg_shared": tuning.shared(topology.settings),
         "node": container.node,
         "etcd": topology.etcd,
         "pg": topology.pg,

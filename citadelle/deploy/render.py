@@ -17,6 +17,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
 from citadelle.model.network import directory
 from citadelle.model.parsing import passwords, quoting
+from citadelle.model.settings import tuning
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Container, Role
 
@@ -149,7 +150,8 @@ def ldap_configuration(topology: Topology) -> str:
 def dynamic_configuration(topology: Topology) -> str:
     """Return Patroni's shared configuration (YAML), kept in etcd."""
     nodes = topology.synchronous_nodes
-    return template("patroni/dcs.yml.j2", s=topology.settings, synchronous_nodes=nodes)
+    s = topology.settings
+    return template("patroni/dcs.yml.j2", s=s, pg_shared=tuning.shared(s), synchronous_nodes=nodes)
 
 
 def admin_hash(topology: Topology, ca_fingerprint: str) -> str:

@@ -15,6 +15,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
+from citadelle.model.settings import tuning
 from citadelle.model.topology.roles import Container, Role, reader
 
 PLACE = "/etc/citadelle"
@@ -103,7 +104,7 @@ def _empty(cluster: Cluster, image: str, script: str) -> str:
     s, uid = cluster.settings, reader(Role.PG)
     [node] = _of(cluster, cluster.pg[:1], Role.PG)
     text = render.files(cluster.topology, node, "")["postgresql.base.conf"]
-    shared = s.pg_shared | {"max_connections": s.pg_max_connections}
+    shared = tuning.shared(s) | {"max_connections": s.pg_max_connections}
     options = [f"-c{name}={value}" for name, value in shared.items()]
     machine = Confined(image, user=uid, mounts=[Tmpfs(owner=uid)])
     return machine.run("bash", "-euc", script, s.pg_bin, *options, stdin=text.encode())

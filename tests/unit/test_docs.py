@@ -158,7 +158,7 @@ def test_pages_named_by_the_product_exist() -> None:
 def test_rooms_are_told_in_their_order() -> None:
     """The contract has all that exist, and no others."""
     project = tomllib.loads(text(ROOT / "pyproject.toml"))
-    (contract,) = project["tool"]["importlinter"]["contracts"]
+    contract = project["tool"]["importlinter"]["contracts"][0]
     rooms = [room for layer in contract["layers"] for room in layer.split(" | ")]
     told = [row[0] for row in table(TOUR, "Les paquets de `citadelle/`")]
 

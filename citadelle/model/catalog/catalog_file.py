@@ -32,9 +32,8 @@ from citadelle.model.catalog import (
     Slot,
     refusal,
 )
-from citadelle.model.parsing import locales, quoting, spelling, variables
+from citadelle.model.parsing import locales, pg_settings, quoting, spelling, variables
 from citadelle.model.parsing.network_variables import is_loopback, name_or_address
-from citadelle.model.settings import tuning
 
 Value = TypeVar("Value")
 Readers = Mapping[str, Callable[[Node], Any]]
@@ -190,7 +189,7 @@ def _table(value: str) -> str:
 
 def _setting(value: str) -> str:
     found = _matching(r"[a-z_][a-z0-9_]*(\.[a-z0-9_]+)*", "pas un réglage", value.lower())
-    if found not in PER_DATABASE and (reason := tuning.refusal(found)):
+    if found not in PER_DATABASE and (reason := pg_settings.refusal(found)):
         raise ValueError(f"« {found} » {reason}")
     return found
 

@@ -13,8 +13,8 @@ from typing import Any
 
 from citadelle.model.parsing import hba_lines as parsing_hba_lines
 from citadelle.model.parsing import passwords, quantities, spelling
+from citadelle.model.parsing import pg_settings as parsing_pg_settings
 from citadelle.model.parsing import schedule as parsing_schedule
-from citadelle.model.settings import tuning
 
 # Of a password that others chose: a shorter one would be found by chance wherever it is sought.
 PASSWORD_MIN_LENGTH = 8
@@ -263,7 +263,7 @@ def time_zone() -> Any:  # noqa: ANN401  # a dataclass field
 
 def pg_settings() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for settings of PostgreSQL, parted by semicolons, possibly none."""
-    return kind("settings", tuning.settings)
+    return kind("settings", parsing_pg_settings.settings)
 
 
 def hba_lines() -> Any:  # noqa: ANN401  # a dataclass field

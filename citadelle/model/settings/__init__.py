@@ -16,7 +16,6 @@ from citadelle.model.parsing import network_variables, variables
 from citadelle.model.parsing.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.parsing.schedule import Appointment
 from citadelle.model.parsing.variables import Secret
-from citadelle.model.settings import tuning
 
 # A pooler's connections for its lookups of passwords: each takes a round trip to the primary.
 LOOKUPS = 2
@@ -242,13 +241,12 @@ class Settings:
 
     @property
     def pg_shm_mb(self) -> int:
-        """What parallel queries may share, all together."""
-        return tuning.shm_mb(self)
+        """What parallel queries may share, in MiB: a quarter of what sessions have.
 
-    @property
-    def pg_shared(self) -> dict[str, int | str]:
-        """PostgreSQL's settings that Patroni only takes from its shared configuration."""
-        return tuning.shared(self)
+        It does not follow work_mem, which is reloaded: a container would be replaced for it.
+        """
+        sessions = self.pg_memory_mb - self.pg_shared_buffers_mb
+        return max(256, self.pg_memory_mb // 12, sessions // 4)
 
     @property
     def tunnel_connections(self) -> int:

@@ -11,7 +11,7 @@ from citadelle.audit.controls import parameters
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import compose, render
 from citadelle.model.env import env_file
-from citadelle.model.parsing import pg_values
+from citadelle.model.parsing import pg_settings, pg_values
 from citadelle.model.settings import tuning
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
@@ -67,10 +67,10 @@ def everything(chosen: str) -> dict[tuple[str, str], object]:
 )
 def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
     """And it reads back as itself."""
-    found = tuning.settings(typed)
+    found = pg_settings.settings(typed)
 
     assert found == ((name, value),)
-    assert tuning.settings(pg_values.written(found)) == found
+    assert pg_settings.settings(pg_values.written(found)) == found
 
 
 @pytest.mark.parametrize(
@@ -113,9 +113,9 @@ def test_what_is_pinned_or_audited_is_refused() -> None:
     found = yaml.safe_load(render.files(factory.topology(), PG1, "")["patroni.yml"])
     shared = {*found["bootstrap"]["dcs"]["postgresql"]["parameters"]}
     names = {*found["postgresql"]["parameters"], *parameters.QUIET}
-    names |= shared - {*factory.topology().settings.pg_shared}
+    names |= shared - {*tuning.shared(factory.topology().settings)}
 
-    assert [name for name in names if not tuning.refusal(name)] == []
+    assert [name for name in names if not pg_settings.refusal(name)] == []
 
 
 def test_what_a_release_took_is_still_taken() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.unit.recovery.test_plan import TOPOLOGY
 
 from citadelle.lab.faults import containers, drills, outcome, report
 from citadelle.lab.load.ledger import Entry, WriteOutcome
@@ -13,6 +12,7 @@ from citadelle.lab.load.result import Mark, Second
 from citadelle.lab.load.verdict import compare
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET
+from tests.unit.recovery.test_takeover_plan import TOPOLOGY
 
 # The mark was put, and nothing followed it.
 SILENT = replace(QUIET, phases={drills.BACK: 0})

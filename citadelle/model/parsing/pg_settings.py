@@ -1,0 +1,138 @@
+"""Parse PG_SETTINGS, the PostgreSQL settings that an operator chooses.
+
+All are open but those that hold a promise, or that have a variable of their own. They go to
+postgresql.base.conf, or to Patroni's shared configuration when it takes them from nowhere else.
+"""
+
+from __future__ import annotations
+
+import re
+
+from citadelle.model.parsing import pg_values
+
+Chosen = tuple[tuple[str, str], ...]
+MIB = 2**20
+
+# Names, as patterns, and the variable of .env that sets them.
+VARIABLES = {
+    "max_connections": "PG_MAX_CONNECTIONS",
+    "shared_buffers": "PG_SHARED_BUFFERS_MB",
+    "temp_file_limit": "PG_TEMP_FILES_MB",
+    "archive_timeout": "BACKUP_ARCHIVE_SECONDS",
+    "ssl_min_protocol_version": "CLIENT_TLS_MIN",
+    "port": "PG_PORT",
+    "cluster_name": "CLUSTER_NAME",
+    "synchron(ous|ized)_standby_(names|slots)": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",
+    r"pgaudit\..+": "TRACE_READS et TRACE_WRITES",
+}
+# Names, as patterns, and the promise that another value would break.
+REFUSED = {
+    r"include(_dir|_if_exists)?|(config|hba|ident|external_pid)_file|data_directory"
+    r"|allow_alter_system": "la configuration ne vient que des fichiers livrés",
+    r"ssl(_\w+)?|password_encryption|scram_iterations|krb_server_keyfile|authentication_timeout"
+    r"|listen_addresses|unix_socket_\w+|lo_compat_privileges": (
+        "chaque connexion reste chiffrée, prouvée et tenue à ses droits"
+    ),
+    r"fsync|full_page_writes|synchronous_commit|wal_log_hints|data_sync_retry|zero_damaged_pages"
+    r"|ignore_(checksum_failure|invalid_pages|system_indexes)|allow_system_table_mods": (
+        "un commit acquitté pourrait se perdre, ou une corruption passer inaperçue"
+    ),
+    r"archive_\w+|restore_command": "les sauvegardes et le retour à un instant donné en dépendent",
+    r"\w+_(preload|validator)_libraries|dynamic_library_path|jit_provider|recovery_end_command"
+    r"|extension_(destdir|control_path)": "PostgreSQL n'exécute que le code livré avec le cluster",
+    r"hot_standby|primary_(conninfo|slot_name)|recovery_(target\w*|min_apply_delay)"
+    r"|wal_(sender_timeout|receiver_timeout|receiver_status_interval)|tcp_keepalives_\w+": (
+        "la réplication et les délais de bascule en dépendent"
+    ),
+    r"(superuser_)?reserved_connections|track_activities|update_process_title"
+    r"|(pre|post)_auth_delay": "le cluster doit toujours pouvoir entrer et surveiller les sessions",
+    r"logging_collector|event_source|log_(destination|directory|filename|file_mode|rotation_\w+"
+    r"|truncate_on_rotation|min_messages|error_verbosity|(dis)?connections|replication_commands"
+    r"|timezone|hostname)": "la trace d'audit en dépend (sa durée : LOG_DAYS et LOG_MAX_MB)",
+    r"log_(statement|min_error_statement|min_duration_sample|transaction_sample_rate)"
+    r"|debug_print_\w+|pg_stat_statements\.track_utility": (
+        "les mots de passe du cluster pourraient être écrits (voyez log_min_duration_statement)"
+    ),
+    r"search_path|role|session_(authorization|replication_role)|default_transaction_read_only"
+    r"|transaction_(isolation|read_only|deferrable)|client_encoding|intervalstyle|exit_on_error"
+    r"|standard_conforming_strings|quote_all_identifiers": (
+        "il changerait aussi les sessions du cluster ; donnez-le au rôle (ALTER ROLE … SET)"
+    ),
+}
+# Values, as patterns, of settings that are open otherwise.
+REFUSED_VALUES = {
+    "max_slot_wal_keep_size": ("-.*", "un réplica absent remplirait le disque du primaire"),
+    "wal_level": ("minimal", "ni réplica ni sauvegarde continue avec ce niveau"),
+    "default_transaction_isolation": (
+        "serializable",
+        "un réplica refuserait toute requête ; donnez-le au rôle (ALTER ROLE … SET)",
+    ),
+    "datestyle": (
+        ".*(sql|postgres|german).*",
+        "le cluster lit les dates en ISO ; donnez un autre format au rôle (ALTER ROLE … SET)",
+    ),
+}
+
+# What Patroni only takes from its shared configuration (ConfigHandler.CMDLINE_OPTIONS, 4.1.5), as
+# pg_settings.setting spells it: the cluster's default, and the least. Patroni ignores less, without
+# an error; nine nodes need ten senders and slots.
+NUMBERS = {
+    "max_wal_senders": (10, 10),
+    "max_replication_slots": (10, 10),
+    "max_worker_processes": (8, 2),
+    "max_prepared_transactions": (0, 0),
+    "max_locks_per_transaction": (64, 32),
+    "wal_keep_size": (256, 16),
+}
+# The same for words: each spelling and what it stands for; the first is the default.
+WORDS = {
+    "wal_level": dict.fromkeys(("replica", "hot_standby", "archive"), "replica")
+    | {"logical": "logical"},
+    "track_commit_timestamp": dict.fromkeys(("off", "false", "no", "0"), "off")
+    | dict.fromkeys(("on", "true", "yes", "1"), "on"),
+}
+# PostgreSQL's largest integer; Patroni would lower a larger one by itself.
+LARGEST = 2**31 - 1
+
+
+def settings(value: str) -> Chosen:
+    """Return names and values in one spelling; raise ValueError, in French, for what is refused."""
+    found: dict[str, str] = {}
+    for name, wanted in pg_values.pairs(value):
+        if reason := refusal(name):
+            raise ValueError(f"« {name} » {reason}")
+        pattern, reason = REFUSED_VALUES.get(name, ("", ""))
+        if reason and re.fullmatch(pattern, wanted.strip(), re.IGNORECASE):
+            raise ValueError(f"« {name}={wanted} » : {reason}")
+        if name in found:
+            raise ValueError(f"« {name} » est donné deux fois")
+        found[name] = _for_patroni(name, wanted)
+    return tuple(found.items())
+
+
+def refusal(name: str) -> str:
+    """Return why no value of a setting is taken, in French; nothing when it is open."""
+    for pattern, variable in VARIABLES.items():
+        if re.fullmatch(pattern, name):
+            return f"se règle par {variable}"
+    for pattern, reason in REFUSED.items():
+        if re.fullmatch(pattern, name):
+            return f"ne se règle pas ici : {reason}"
+    return ""
+
+
+def _for_patroni(name: str, value: str) -> str:
+    """Return a value of the shared configuration as Patroni takes it; any other as it is."""
+    if name in WORDS:
+        if value.lower() not in WORDS[name]:
+            known = " ou ".join(dict.fromkeys(WORDS[name].values()))
+            raise ValueError(f"« {name}={value} » : attendu {known}")
+        return WORDS[name][value.lower()]
+    if name not in NUMBERS:
+        return value
+    least, sized = NUMBERS[name][1], name == "wal_keep_size"
+    number = pg_values.size(value, MIB) // MIB if sized else int(value) if value.isdecimal() else -1
+    if not least <= number <= LARGEST:
+        wanted = f"une taille, {least}MB" if sized else f"un entier, {least}"
+        raise ValueError(f"« {name}={value} » : attendu {wanted} au moins")
+    return str(number)

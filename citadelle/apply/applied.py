@@ -1,7 +1,7 @@
-"""What the cluster remembers of its changes, in etcd: which files, by whom, when; no secret.
+"""Record in etcd which inputs were applied to the cluster, by whom and when, without secrets.
 
-A workstation remembers which files it last applied. If the cluster has had others since, and they
-are not those that lie here, applying these would undo somebody's work.
+Each workstation also remembers the inputs that it last applied. If the cluster has received others
+since, and they differ from the local files, applying these would undo someone's work.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.observe.operations import upgrade_state
 from citadelle.pki.site import folder
 
-# Outside Patroni's prefix: only root reads or writes it.
+# The key is outside Patroni's prefix, so only etcd's root user can read or write it.
 KEY = "/citadelle/applied"
 HISTORY = 50
 CERTIFICATES = "certificats"
-# Before the keyed digest that stands for a secret.
+# The prefix of the keyed digest that is stored in place of a secret.
 HIDDEN = "secret:"
-# Each workstation's own business; its address may hold a password.
+# Variables that are not recorded: each workstation has its own, and the URL may hold a password.
 LOCAL = ("DEBIAN_MIRROR",)
-# In the workstation's memory: the operator has chosen these files over any others.
+# A marker in the workstation's record: the operator chose to overwrite what others applied.
 OVERWRITE = "*"
 CATCH_UP = (
     "Prenez ses fichiers : « invoke vault.export » là-bas, « invoke vault.import » ici dans un "
@@ -54,9 +54,9 @@ CATCH_UP = (
 
 @dataclass(frozen=True)
 class Record:
-    """The inputs last applied, the changes so far (oldest first), and the files reloaded.
+    """The inputs last applied, the history of changes (oldest first), and the files reloaded.
 
-    ``reloaded`` is, by ``container/path``, the ctime of the file that was last read back.
+    ``reloaded`` maps ``container/path`` to the file's ctime at its last verified reload.
     """
 
     inputs: Mapping[str, str]
@@ -64,13 +64,13 @@ class Record:
     reloaded: Mapping[str, float]
     # build/compose.env, for a workstation that has none.
     environment: Mapping[str, str]
-    # Of the tool that applied them; none before 1.1.0.
+    # The version of Citadelle that applied the inputs; empty before 1.1.0.
     version: str = ""
 
 
 def inputs(cluster: Cluster) -> dict[str, str]:
-    """Return all that a workstation brings to the cluster, by name."""
-    settings, places = cluster.settings, cluster.topology.inventory
+    """Return, by name, every input that this workstation applies to the cluster."""
+    settings, inventory = cluster.settings, cluster.topology.inventory
     typed = env_file.with_defaults(env_file.read(cluster.home.env_file).values)
     found = {}
     for name in FIELDS.keys() - LOCAL:
@@ -80,8 +80,8 @@ def inputs(cluster: Cluster) -> dict[str, str]:
             found[name] = HIDDEN + hmac.digest(key, value.reveal().encode(), "sha256").hex()[:16]
         else:
             found[name] = typed.get(name, "")
-    for node in places.nodes:
-        machine = places.machine(node.name).address
+    for node in inventory.nodes:
+        machine = inventory.machine(node.name).address
         priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
         found |= {f"{node.name}, disque {key}": path for key, path in node.disks}
@@ -97,7 +97,7 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     first_end = datetime.fromtimestamp(min(pki.ends(cluster).values()), UTC)
     templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
     return found | {
-        "datacenters": ", ".join(places.datacenters),
+        "datacenters": ", ".join(inventory.datacenters),
         "autorités": _digest(b"".join(authorities)),
         CERTIFICATES: f"jusqu'au {first_end:%Y-%m-%d %H:%M:%S} UTC",
         "version de Citadelle": _digest(
@@ -112,7 +112,7 @@ def _declared(one: object) -> str:
 
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]:
-    """Return what differs; of a secret, only that it does."""
+    """Return the inputs that differ, with the values of secrets hidden."""
     found = []
     for name in sorted(before.keys() | after.keys()):
         old, new = before.get(name, ""), after.get(name, "")
@@ -123,7 +123,7 @@ def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]
 
 
 def read(cluster: Cluster) -> Record | None:
-    """Return it; None before the first change, CitadelleError when etcd does not answer."""
+    """Return the record, or None if there is none; raise CitadelleError if etcd does not answer."""
     found = etcd.as_root(cluster).call("/kv/range", etcd.key_of(KEY)).get("kvs")
     if not found:
         return None
@@ -141,10 +141,10 @@ def read(cluster: Cluster) -> Record | None:
 
 
 def record(cluster: Cluster, only: str = "") -> None:
-    """Write down that these files, or one input, are being applied: older ones are then refused.
+    """Record that the local inputs, or ``only`` one, are being applied; older ones are refused.
 
     Raises:
-        CitadelleError: when these are older themselves.
+        CitadelleError: if the local inputs are themselves older than the cluster's.
     """
     before, now = read(cluster), inputs(cluster)
     if problem := conflict(cluster, before):
@@ -160,7 +160,8 @@ def record(cluster: Cluster, only: str = "") -> None:
         history = [*before.history] if before else []
         if before is None or before.inputs != now:
             history.append(_entry(changes(before.inputs, now) if before else []))
-        # Both, should this command die before etcd has the new one.
+        # Remember both the old and the new inputs, in case this command dies before etcd is
+        # updated.
         _remember(cluster.home, *_remembered(cluster.home), _identity(now))
         reloaded = before.reloaded if before else {}
         _write(cluster, Record(now, history[-HISTORY:], reloaded, environment, version))
@@ -171,7 +172,7 @@ def record(cluster: Cluster, only: str = "") -> None:
 def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
     """Raise CitadelleError for a role's empty limit, unless the cluster has that role already.
 
-    Earlier releases took it for no limit. Of a cluster that is stopped, `record` judges.
+    Earlier releases read it as no limit. If the cluster is stopped, `record` checks it later.
     """
     if not (found := [*cluster.settings.declared.unlimited()]):
         return
@@ -194,13 +195,13 @@ def _entry(changed: Sequence[Change]) -> dict[str, Any]:
 
 
 def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
-    """Write down the files that their readers were seen to have taken."""
+    """Record the files whose reload has been verified."""
     if known := read(cluster):
         _write(cluster, replace(known, reloaded={**known.reloaded, **reloaded}))
 
 
 def adopt(cluster: Cluster) -> None:
-    """Take the files that lie here for those last applied from here, as after a vault's import."""
+    """Treat the local files as the last ones applied from here, as after a vault import."""
     _remember(cluster.home, _identity(inputs(cluster)))
 
 
@@ -215,9 +216,9 @@ def overwriting(home: Home) -> Iterator[None]:
 
 
 def refuse_older(cluster: Cluster) -> None:
-    """Raise CitadelleError when somebody has changed the cluster since these files.
+    """Raise CitadelleError if the cluster was changed from files newer than the local ones.
 
-    What does not run has nothing to say.
+    The check is skipped when no container runs.
     """
     found = containers.look(cluster)[0].values()
     if all(container.status != "running" for container in found):
@@ -236,7 +237,7 @@ def refuse_older(cluster: Cluster) -> None:
         )
     try:
         known = read(cluster)
-    except CitadelleError:  # asked again once it has a quorum
+    except CitadelleError:  # checked again once etcd has a quorum
         return
     if problem := conflict(cluster, known):
         raise CitadelleError(problem)
@@ -246,14 +247,14 @@ def refuse_older_tool(home: Home) -> None:
     """Raise CitadelleError when a later Citadelle has applied this home's cluster."""
     try:
         version = _version(Cluster.load(home))
-    except (CitadelleError, OSError):  # the command says so itself, or mends it
+    except (CitadelleError, OSError):  # the command reports or repairs this itself
         return
     if problem := older_tool(version):
         raise CitadelleError(problem)
 
 
 def _version(cluster: Cluster) -> str:
-    """Return the version last applied, as etcd says; else as this workstation remembers."""
+    """Return the version last applied, from etcd or else from this workstation's record."""
     found = containers.look(cluster)[0]
     running = [node for node in cluster.etcd if node in found and found[node].status == "running"]
     if len(running) > len(cluster.etcd) // 2:
@@ -262,12 +263,12 @@ def _version(cluster: Cluster) -> str:
                 return known.version
     memory = cluster.home.applied_version
     version = memory.read_text(encoding="utf-8") if memory.is_file() else ""
-    # The memory outlives `destroy`.
+    # The local record outlives `destroy`, so it only counts if the cluster still exists.
     return version if older_tool(version) and (found or owned(cluster, "volume")) else ""
 
 
 def older_tool(version: str) -> str | None:
-    """Return, in French, that this tool is older than the version applied; None if it is not."""
+    """Return a French message if this Citadelle is older than ``version``, else None."""
     with suppress(InvalidVersion):
         if Version(version) > Version(release.current().version):
             return (
@@ -279,13 +280,13 @@ def older_tool(version: str) -> str | None:
 
 
 def conflict(cluster: Cluster, known: Record | None) -> str | None:
-    """Return, in French, what these files would undo; None when they come from the cluster's."""
+    """Describe in French what the local files would undo; None if they are up to date."""
     if known and (problem := older_tool(known.version)):
         return problem
     if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
         return None
     different = changes(known.inputs, inputs(cluster))
-    # Certificates that last longer undo nothing.
+    # Certificates that expire later undo nothing.
     if not (different := [c for c in different if c.name != CERTIFICATES or c.new < c.old]):
         return None
     last, leaves = known.history[-1], [one.name for one in different] == [CERTIFICATES]
@@ -303,7 +304,7 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
 
 
 def shown(entry: Mapping[str, Any]) -> str:
-    """Return when a change was made, for operators."""
+    """Format the date of a history entry for the operator."""
     return f"{datetime.fromisoformat(entry['when']):%d/%m/%Y à %H:%M} UTC"
 
 

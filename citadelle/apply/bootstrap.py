@@ -1,4 +1,10 @@
-"""From files to a running cluster and back: the edge that runs things, in order."""
+"""Start a cluster from any state, step by step: images, files, etcd, then PostgreSQL.
+
+Two changes need more than a delivery of files. etcd stores its members' peer URLs in its own data,
+so the old quorum must learn a new ETCD_PEER_PORT before the members restart on it (etcd operations
+guide, « Update advertise peer URLs »). Docker cannot change the subnet of a network under running
+containers, so the cluster is stopped first.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +40,13 @@ STOP_SECONDS = 60
 
 
 def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
-    """Start the cluster as it is described, from any state; replace at once what differs.
+    """Start the cluster as described, from any state; replace all outdated containers at once.
 
-    The containers of ``spare`` serve, and are left as they are.
+    The containers in ``spare`` are serving clients, and are left untouched.
 
     Raises:
-        CitadelleError: before anything is touched when something is missing, or naming the
-            step that did not reach its state in time.
+        CitadelleError: before anything is touched if something is missing, or later with the step
+            that timed out.
     """
     dr_state.refuse(cluster.home, "Démarrer")
     steps, ran = Steps(), _running(cluster)
@@ -50,7 +56,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     prepare(cluster, steps, spare)
     restore_state.refuse(cluster)
     if ran:
-        # First: a certificate may have expired, and who is copied must know who copies it.
+        # Reload first: a certificate may have expired, and a node must know its new replicas.
         with contextlib.suppress(CitadelleError):
             reload_files(cluster)
     if election.suspended(cluster):
@@ -59,7 +65,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
             election.hold(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
-            # The first to come makes the cluster.
+            # The first node to start initializes the cluster.
             near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
             first = max(near, key=cluster.topology.priority)
             start(cluster, *(near if election.identifiers(cluster) else [first]))
@@ -86,7 +92,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     if not spare:  # else the primary may not archive yet
         backups.ensure_first(cluster, steps)
         etcd_leader.keep_apart(cluster, steps)
-    # Of an interrupted `rotate`: all know those of .env now.
+    # This ends an interrupted `rotate`: every component now has the passwords of .env.
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
     disk_moves.tidy(cluster)
@@ -97,7 +103,7 @@ def _up_without(
     cluster: Cluster, steps: Steps, absent: Mapping[str, str], spare: Collection[str]
 ) -> NoReturn:
     """Start the nodes that have their disks, then raise CitadelleError for the ``absent`` ones."""
-    # Their networks start: without one, the next `up` would take them for new nodes.
+    # Their pause containers do start; otherwise the next `up` would take them for new nodes.
     left = {name for node in absent for name in cluster.topology.services(node)}
     left = {*spare, *(left - {*cluster.topology.pause_containers})}
     after = "Les autres nœuds tournent."
@@ -119,7 +125,7 @@ def _up_without(
 def prepare(
     cluster: Cluster, steps: Steps, spare: Collection[str] = (), down: Sequence[str] = ()
 ) -> None:
-    """Bring up everything but PostgreSQL, and deliver its files; etcd may have members ``down``."""
+    """Start everything but PostgreSQL, and deliver its files; ``down`` lists absent etcd nodes."""
     preflight.refuse_strays(cluster)
     preflight.refuse_new_members(cluster)
     install(cluster, steps, may_stop=True)
@@ -129,7 +135,7 @@ def prepare(
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster, down)
         if etcd_users.is_blank(cluster):
-            # A Patroni that still runs refuses an etcd that is younger than the one it knew.
+            # A running Patroni rejects an etcd cluster that is newer than the one it knew.
             stop_postgres(cluster)
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
@@ -142,14 +148,14 @@ def _running(cluster: Cluster) -> set[str]:
 
 
 def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
-    """Restart those whose port a killed command left closed."""
+    """Restart the poolers whose port was left closed by a killed command."""
     topology = cluster.topology
     if closed := [p for p in cluster.pgbouncer if p in ran and not pgbouncer.listens(topology, p)]:
         engine.containers.restart(*map(topology.container, closed))
 
 
 def start_primary(cluster: Cluster, node: str) -> None:
-    """Start one PostgreSQL, which the others will copy, and wait until it leads."""
+    """Start the PostgreSQL node that the others will clone, and wait until it is the leader."""
     if election.suspended(cluster):
         election.appoint(cluster, dcs.read(cluster), node)
     start(cluster, node)
@@ -158,7 +164,7 @@ def start_primary(cluster: Cluster, node: str) -> None:
 
 
 def suspend_strict(cluster: Cluster) -> None:
-    """Let a primary that has no replica yet commit, until `share_configuration`."""
+    """Let a primary without replicas commit, until `ensure_dynamic_configuration` runs."""
     if cluster.settings.synchronous_strict == "oui":
         Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
         console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
@@ -171,14 +177,14 @@ def resume_strict(cluster: Cluster) -> None:
 
 
 def stop_postgres(cluster: Cluster) -> None:
-    """Stop every PostgreSQL, the primary last: nobody takes over from it meanwhile."""
+    """Stop every PostgreSQL node, the primary last, so that no failover happens."""
     leader = Patroni(cluster).leader()
     for nodes in ([node for node in cluster.pg if node != leader], [leader]):
         compose.project(cluster).stop(*(cluster.topology.service(node) for node in nodes if node))
 
 
 def reload_files(cluster: Cluster) -> None:
-    """Have what runs take the delivered files that it can take without a restart."""
+    """Reload the delivered files that running containers can take without a restart."""
     found = planner.make(cluster)
     if actions := [*diff.reloads(found.desired, found.observed)]:
         reload.run(cluster, actions)
@@ -186,7 +192,7 @@ def reload_files(cluster: Cluster) -> None:
 
 
 def create(cluster: Cluster) -> Steps:
-    """Make everything that `up` then starts, networks included, and start nothing."""
+    """Create everything that `up` would start, networks included, but start nothing."""
     dr_state.refuse(cluster.home, "Créer")
     steps = Steps()
     install(cluster, steps)
@@ -197,10 +203,10 @@ def create(cluster: Cluster) -> Steps:
 
 
 def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
-    """Bring images and delivered files up to date, but for PostgreSQL's: `install_postgres`.
+    """Update the images and the delivered files, except PostgreSQL's (see `install_postgres`).
 
-    What HAProxy refuses is delivered to nobody: a container that restarts by itself would read
-    it. Where the containers are from now on is written down as soon as etcd has been told.
+    A configuration that HAProxy rejects is never delivered, because a container that restarts by
+    itself would read it. build/compose.env is written as soon as etcd knows its new peer port.
     """
     with steps.step("Vérifications"):
         preflight.check(cluster)
@@ -208,7 +214,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     have_images(cluster, steps)
     dns.check(cluster)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
-        # Another operator's machine, or an earlier version of this project.
+        # This is another operator's workstation, or an earlier release wrote the file.
         data_volumes.refuse_other_major(cluster)
     if pending := delivery.pending(cluster):
         with steps.step("Configurations validées par HAProxy"):
@@ -225,19 +231,19 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     with steps.step("Livraison des fichiers"):
         others = [c for c in cluster.topology.consumers if c.role is not Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
-        # Who joins must be let in before anything else can be seen to work.
+        # The packet filters must admit the joining nodes before any later check can pass.
         reload.filters(cluster, _running(cluster) & {*cluster.topology.pause_containers})
 
 
 def have_images(cluster: Cluster, steps: Steps) -> None:
-    """Take, build and send the images that are missing."""
+    """Take the missing images from the running cluster or build them, then send them out."""
     image_build.take_running(cluster, steps)
     image_build.build(cluster, steps)
     image_build.send(cluster, steps)
 
 
 def install_postgres(cluster: Cluster, steps: Steps, *, whole: bool = True) -> None:
-    """Deliver PostgreSQL's files once Patroni has accepted them; it must find etcd ``whole``."""
+    """Validate and deliver PostgreSQL's files; Patroni's validation needs a ``whole`` etcd."""
     with steps.step("Configurations validées par Patroni, et livrées"):
         if whole and (pending := {*delivery.pending(cluster)} & {*cluster.pg}):
             validate.patroni(cluster, pending)
@@ -255,7 +261,7 @@ def require_known(topology: Topology, node: str) -> None:
 
 
 def restart(cluster: Cluster, node: str) -> None:
-    """Restart the containers of one node, its network excepted."""
+    """Restart the containers of one node, except its pause container."""
     dr_state.refuse(cluster.home, f"Redémarrer {node}")
     require_known(cluster.topology, node)
     maintenance_state.refuse(cluster, node)
@@ -269,12 +275,12 @@ def restart(cluster: Cluster, node: str) -> None:
 
 
 def _before_patroni(topology: Topology) -> tuple[str, ...]:
-    """Everything but Patroni: etcd's authentication must be on before the first one starts."""
+    """Return every container but Patroni's: etcd's authentication must be on before it starts."""
     return tuple(c.name for c in topology.containers if c.role is not Role.PG)
 
 
 def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None:
-    """Start some containers, and what they live in, as .env describes them; not ``spare``."""
+    """Start these containers and their dependencies as .env describes them, except ``spare``."""
     if spare:
         start_alone(cluster, [name for name in services if name not in spare])
     else:
@@ -285,15 +291,15 @@ def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None
 
 
 def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
-    """Bring containers to their definition, those that are not there yet too, and no others."""
+    """Create or update these containers and start them, without their dependencies."""
     if names:
         compose.up(cluster, *names, alone=True)
 
 
 def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> None:
-    """Stop some containers: the nodes' own, then those beside them, then their networks.
+    """Stop these containers: the main ones, then the sidecars, then the pause containers.
 
-    Each is killed after ``grace`` seconds, by default those of its definition.
+    Each is killed after ``grace`` seconds; by default, after the grace period of its definition.
     """
     topology = cluster.topology
     first, last = {*names} & {*topology.nodes}, {*names} & {*topology.pause_containers}
@@ -302,17 +308,17 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
 
 
 def reconcile(cluster: Cluster) -> None:
-    """Bring accounts and the shared configuration to what .env says, through the primary."""
+    """Bring the accounts and Patroni's dynamic configuration in line with .env."""
     accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
     share_configuration(cluster)
 
 
 def share_configuration(cluster: Cluster) -> None:
-    """Bring what all PostgreSQL nodes share, kept in etcd, to what .env says."""
+    """Bring Patroni's dynamic configuration, which is stored in etcd, in line with .env."""
     wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
     patroni = Patroni(cluster)
     if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
-        # Left as it is: turned on now, it would hold every commit until a replica is copied.
+        # Leave it unchanged: turned on now, it would block every commit until a replica is cloned.
         del wanted["synchronous_mode_strict"]
     patroni.ensure_configuration(wanted)
 

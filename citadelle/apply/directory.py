@@ -1,6 +1,6 @@
-"""The directory is called before its settings are applied, and through the relay afterwards.
+"""Test the LDAP directory before its settings are applied, then again through the relay.
 
-Only when they change: one that is down keeps nobody from `up`.
+The tests only run when those settings change, so a directory that is down does not block `up`.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.network import directory, dns_names
 
 NOBODY = 65534
-# For a relay that has just started.
+# How long to wait for a relay that has just started.
 RELAY_SECONDS = 30
 
 
 def changes(found: Plan) -> bool:
-    """Tell whether the plan gives PostgreSQL settings of a directory that no node has yet."""
+    """Tell whether the plan delivers LDAP settings that no PostgreSQL node has yet."""
     topology, seen = found.desired.topology, found.observed
     if not topology.settings.ldap_address:
         return False
@@ -35,7 +35,7 @@ def changes(found: Plan) -> bool:
         for node in topology.pg
         if node in seen.files
     ]
-    # Without a container, no file is seen: a first start, or the next one after `down`.
+    # No file is observed without a container: on a first start, or on the first one after `down`.
     return wanted not in there if there else not seen.environment
 
 
@@ -58,7 +58,8 @@ def check(cluster: Cluster, found: Plan) -> None:
         ).run(*_program(), stdin=json.dumps(asked).encode())
         for machine, image in running.items()
     }
-    # No image yet. A workstation need not reach what its servers do: `confirm` will tell.
+    # With no image to run the probe in, run it here, unless this workstation may not reach what the
+    # servers reach. In that case `confirm` reports any problem later.
     if not (running or topology.several or (servers and dns_names.is_name(asked.address))):
         problems[""] = ldap_probe.problem(asked)
     for where, problem in problems.items():
@@ -70,7 +71,7 @@ def check(cluster: Cluster, found: Plan) -> None:
 
 
 def confirm(cluster: Cluster, found: Plan) -> None:
-    """Wait until each PostgreSQL that answers reaches the directory by its own way."""
+    """Wait until each running PostgreSQL node reaches the directory through its relay."""
     asked = call(cluster)._replace(address=directory.relay_names(cluster.settings)[0])
     question = json.dumps(asked).encode()
 
@@ -86,7 +87,7 @@ def confirm(cluster: Cluster, found: Plan) -> None:
 
 
 def call(cluster: Cluster) -> Call:
-    """Return what the settings ask of the directory."""
+    """Build the probe's LDAP request from the settings."""
     s, files = cluster.settings, delivery.directory_files(cluster)
     return Call(
         s.ldap_address,

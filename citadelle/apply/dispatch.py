@@ -1,4 +1,4 @@
-"""The actions of a plan, run in order, each by the code of its kind."""
+"""Run the actions of a plan in order, and dispatch each one to the code for its kind."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import delivery
 
-# For a cluster to be healthy again before its first restart.
+# How long to wait for the cluster to be healthy before a node is restarted.
 HEALTH_SECONDS = 30
 RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
 
@@ -25,11 +25,11 @@ RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
 def perform(
     roll: OperationContext, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
 ) -> None:
-    """Stop at the first action that fails, and name the nodes that were not touched."""
+    """Run the actions until one fails; if it is a restart, name the nodes that were not touched."""
     watch = {*roll.cluster.topology.watch}
     deliveries = {action.target for action in actions if action.kind is Kind.DELIVER}
     rest = [action for action in actions if action.kind not in (Kind.BUILD, Kind.DELIVER)]
-    # Prometheus learns the certificates' new ends last: else a failed renewal would not alert.
+    # Prometheus gets the new expiry dates last; otherwise a failed renewal would raise no alert.
     for last in (False, True):
         deliver(deliveries & watch if last else deliveries - watch)
         batches = planner.batches([one for one in rest if (one.target in watch) is last])
@@ -49,14 +49,14 @@ def perform(
 def deliver_files(
     roll: OperationContext, image: str, only: Callable[[str], bool] | None, names: Collection[str]
 ) -> None:
-    """Deliver these containers' files, or ``only`` some paths."""
+    """Deliver the files of these containers; ``only`` selects some of the paths."""
     if readers := [reader for reader in roll.cluster.topology.consumers if reader.name in names]:
         with roll.steps.step("Livraison des fichiers"):
             delivery.deliver(roll.cluster, image, readers, only)
 
 
 def act(roll: OperationContext, batch: Sequence[Action]) -> None:
-    """Carry out one action, or those that are done together."""
+    """Carry out one action, or one batch of actions that run together."""
     cluster, action = roll.cluster, batch[0]
     if action.kind in (*RESTARTS, *node_maintenance.KINDS):
         (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)

@@ -1,4 +1,4 @@
-"""The one way to change a cluster: plan, act, read back, plan again until nothing is left."""
+"""Apply changes to a cluster: plan, act, observe, and plan again until nothing is left."""
 
 from __future__ import annotations
 
@@ -33,16 +33,17 @@ from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import service
 
-# A start, the changes, and what only their reload shows to need a restart; then it is stuck.
+# The most rounds of planning: a start, the changes, then the restarts that only a reload reveals. A
+# plan that is still not empty after them is stuck.
 ROUNDS = 5
-# For a promotion, after the lease.
+# The time allowed for a promotion once the leader lease has expired.
 ELECTION_SECONDS = 10
-# Shown a plan before anything is touched; raises to refuse it.
+# A callback that receives the plan before anything is touched, and raises to refuse it.
 Approve = Callable[[Plan], None]
 
 
 def rolling_only(found: Plan) -> None:
-    """Refuse a plan that is not for a healthy cluster, node by node."""
+    """Refuse a plan unless the cluster is healthy and can be changed one node at a time."""
     if found.observed.health.drained:
         raise CitadelleError(f"{found.observed.health.maintenance}.")
     _refuse_outage(found)
@@ -64,7 +65,7 @@ def _refuse_outage(found: Plan) -> None:
 
 
 def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -> Plan:
-    """Return the plan; CitadelleError, and nothing touched, when it must not be carried out."""
+    """Compute and check the plan, touching nothing; raise CitadelleError if it must not run."""
     pki.require(cluster)
     if scope.node:
         bootstrap.require_known(cluster.topology, scope.node)
@@ -76,7 +77,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
 
 
 def _in_maintenance(cluster: Cluster, found: Plan) -> bool:
-    """Tell whether some nodes must stay stopped; the loss of a site comes first."""
+    """Tell whether drained nodes must stay stopped; a site takeover overrides a maintenance."""
     return bool(found.observed.health.drained) and dr_state.load(cluster.home) is None
 
 
@@ -96,7 +97,7 @@ def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Pl
         directory.check(cluster, found)
     behind = any(rollout.new_image(found.desired, found.observed, node) for node in cluster.pg)
     if scope.node in cluster.pgbouncer and behind:
-        # It counts on them to reset its sessions (docker/pgbouncer/image.ini).
+        # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     return planner.with_unlogged(cluster, planner.explained(cluster, found, scope))
 
@@ -116,7 +117,7 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
         engine.require()
         raise
     if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
-        # As in the middle of a switchover: a moment later, nobody need be cut.
+        # A switchover may be under way: once it has ended, no outage is needed.
         with suppress(CitadelleError):
             readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
         return planner.make(cluster, scope)
@@ -124,7 +125,7 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
 
 
 def _begin(roll: OperationContext, scope: Scope, *, strays: bool) -> Plan:
-    """Return the plan, once a move of disk that was cut short is finished."""
+    """Finish any interrupted disk move, then return the plan."""
     found = prepare(roll.cluster, scope, strays=strays)
     if not found.online and disk_moves.resume(roll.cluster, roll.steps):
         found = prepare(roll.cluster, scope, strays=strays)
@@ -140,13 +141,13 @@ def run(
     *,
     strays: bool = False,
 ) -> Status | None:
-    """Bring the cluster to what is described; with ``strays``, while a node is being removed.
+    """Bring the cluster to its desired state; ``strays`` allows a node that is being removed.
 
-    Return its state at the end, unless more was done after that look.
+    Return the final status, or None if further steps ran after it was observed.
 
     Raises:
-        CitadelleError: before anything is touched when the plan is refused; later, naming what
-            failed. Run again, it goes on from what it finds.
+        CitadelleError: before anything is touched if the plan is refused, or later with the step
+            that failed. A new run continues from the state that it finds.
     """
     found = _begin(roll, scope, strays=strays)
     if not _in_maintenance(roll.cluster, found):
@@ -184,11 +185,11 @@ def _converge(
         changed |= dict.fromkeys(one.name for action in found.actions for one in action.changes)
         scope = _carry_out(roll, found, scope)
         found = _plan(cluster, scope)
-        if found.of(Kind.START):  # what was just added may still be starting
+        if found.of(Kind.START):  # a container that was just added may still be starting
             with suppress(CitadelleError):
                 readiness.wait_healthy(cluster, HEALTH_SECONDS)
             found = _plan(cluster, scope)
-        if scope.node:  # a standby cannot lower what its primary still has
+        if scope.node:  # a standby cannot lower a parameter before its primary does
             break
         _check_declared(cluster, found)
     else:
@@ -207,7 +208,7 @@ def _converge(
 
 
 def _finish(roll: OperationContext, found: Plan) -> Status | None:
-    """See that the cluster serves, and do what follows from its state rather than from files."""
+    """Check that the cluster serves, then see to backups, collations and etcd's leader."""
     cluster, steps, health = roll.cluster, roll.steps, found.observed.health
     if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
         roll.notes.append(f"Attendent encore : {planner.targets(left)} (« invoke up »).")
@@ -217,7 +218,7 @@ def _finish(roll: OperationContext, found: Plan) -> Status | None:
     if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
         compose.write(cluster)  # another workstation applied these files
     with steps.step("Écriture et lecture par chaque entrée"), ThreadPoolExecutor() as pool:
-        # Once every PostgreSQL has the same libraries.
+        # Collations are only checked once every PostgreSQL node has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)
         stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
         state = pool.submit(status.observe, cluster, health)
@@ -242,7 +243,7 @@ def _finish(roll: OperationContext, found: Plan) -> Status | None:
 
 
 def _in_force(found: Plan, names: Iterable[str]) -> None:
-    """Print the value that each node was just seen to have, of those that are parameters."""
+    """Print the value in force on each node, for the names that are PostgreSQL parameters."""
     for name in names:
         nodes: dict[str, list[str]] = {}
         for node, server in found.observed.servers.items():
@@ -253,12 +254,12 @@ def _in_force(found: Plan, names: Iterable[str]) -> None:
 
 
 def online(roll: OperationContext, *, certificates: bool = False) -> None:
-    """Do only what restarts nothing, also on a cluster that is not healthy.
+    """Apply only the changes that need no restart, even if the cluster is not healthy.
 
-    With ``certificates``, deliver and reload those and nothing else.
+    With ``certificates``, only deliver and reload the certificates.
     """
     cluster = roll.cluster
-    # A leaf that the site must sign again keeps none of the cluster's own from being renewed.
+    # A certificate that awaits the site's CA must not block the renewal of the cluster's own.
     (pki.require_own if certificates else pki.require)(cluster)
     found = _plan(cluster, PENDING)
     _refuse_outage(found)
@@ -268,11 +269,11 @@ def online(roll: OperationContext, *, certificates: bool = False) -> None:
     actions = (
         _certificates(found) if certificates else found.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     )
-    if health.silent:  # the alert must still come
+    if health.silent:  # the expiry alert must still fire for the unreachable machines
         actions = [one for one in actions if not (certificates and one.target in watch)]
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
     only = _renewed if certificates else None
-    # Newer images may not be built yet.
+    # Deliver with the running image: newer images may not be built yet.
     dispatch.perform(roll, actions, partial(dispatch.deliver_files, roll, holder.image, only))
     if health.silent:
         raise CitadelleError(
@@ -292,7 +293,7 @@ def _certificates(found: Plan) -> list[Action]:
             "Une autorité, un nœud ou une version attend : « invoke up » l'applique, et les "
             "certificats avec."
         )
-    # Also of containers that wait to be replaced: nobody knows when they will be.
+    # Include the containers that await replacement, since it may not come soon.
     reloads = diff.reloads(found.desired, found.observed, replacing=False)
     return [
         replace(action, files=paths)
@@ -302,12 +303,13 @@ def _certificates(found: Plan) -> list[Action]:
 
 
 def _carry_out(roll: OperationContext, found: Plan, scope: Scope) -> Scope:
-    """Carry a plan out, or its start alone; return what is still asked for."""
+    """Carry out a plan, or only its start step; return the scope of the next round."""
     cluster, steps = roll.cluster, roll.steps
     _require_libraries(roll, found)
     if everything := found.of(Kind.REPLACE_ALL):
         if everything[0].changes:
-            # Once compose.env is this, nothing else says that old and new cannot work together.
+            # Leave a marker: after compose.env is rewritten, nothing else shows that the old and
+            # the new containers are incompatible.
             bootstrap.have_images(cluster, steps)
             files.replace(
                 cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
@@ -342,7 +344,7 @@ def _require_libraries(roll: OperationContext, found: Plan) -> None:
 
 
 def _serving(found: Plan) -> set[str]:
-    """Return the containers that a start leaves alone: their turn comes node by node."""
+    """Return the serving containers, which a start must skip: they are replaced node by node."""
     health, topology = found.observed.health, found.desired.topology
     if not health.leader:
         return set()
@@ -354,7 +356,7 @@ def _serving(found: Plan) -> set[str]:
 
 
 def _validate(roll: OperationContext, found: Plan) -> None:
-    """Have new configurations accepted by their components before any is delivered."""
+    """Validate the new configurations with HAProxy, Patroni and PostgreSQL before any delivery."""
     cluster, delivered = roll.cluster, found.of(Kind.DELIVER)
 
     def having(*paths: str) -> list[str]:

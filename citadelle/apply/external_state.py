@@ -1,9 +1,4 @@
-"""A running cluster that changes: what is remembered elsewhere than in the delivered files.
-
-etcd keeps its members' peer addresses in its own data; a new ETCD_PEER_PORT must be told to the
-old quorum before the members restart on it (etcd operations guide, « Update advertise peer
-URLs »). Everything else follows from the delivered files.
-"""
+"""Tell the running etcd quorum of a new ETCD_PEER_PORT before its members restart on it."""
 
 from __future__ import annotations
 
@@ -14,7 +9,7 @@ from citadelle.model.cluster import Cluster
 
 
 def _last(cluster: Cluster) -> dict[str, str]:
-    """Return what the last `up` of this cluster remembers; nothing when it was another's."""
+    """Return build/compose.env as the last `up` wrote it; nothing if it is another cluster's."""
     values = compose.read_env(cluster.home.compose_env)
     ca = pki.fingerprint(cluster.home)
     same = (values.get("CLUSTER_NAME"), values.get("CA_FINGERPRINT")) == (cluster.name, ca)
@@ -22,7 +17,7 @@ def _last(cluster: Cluster) -> dict[str, str]:
 
 
 def old_etcd(cluster: Cluster) -> Cluster | None:
-    """Return the cluster as etcd last ran in it, if its peer port was another one."""
+    """Return the cluster with etcd's previous ports, or None if the peer port has not changed."""
     values = _last(cluster)
     peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
     if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
@@ -31,7 +26,7 @@ def old_etcd(cluster: Cluster) -> Cluster | None:
 
 
 def move_peers(old: Cluster, new: Cluster) -> None:
-    """Tell the quorum, still on its old ports, where its members will be."""
+    """Give the members' new peer URLs to the quorum, which still runs on its old ports."""
     compose.up(new, *new.etcd)
     etcd.wait_quorum(old)
     client = etcd.Etcd(old)

@@ -1,4 +1,4 @@
-"""Waits for a cluster to be ready: its primary, replicas, listeners and health."""
+"""Wait for a cluster to be ready: its primary, replicas, endpoints, virtual IP and health."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import copying, replay_progress, status, words
 
-# Named deadlines, in seconds, for a machine of two slow cores.
+# These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
 REPLICAS_SECONDS = 240
 ENTRANCES_SECONDS = 60
@@ -33,7 +33,7 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
 
 
 def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
-    """Wait until every replica streams, one of them synchronously; tell what each does."""
+    """Wait until every replica streams, one of them synchronously; report their progress."""
     patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
 
     def missing() -> str | None:
@@ -62,14 +62,14 @@ def _states(patroni: Patroni) -> str:
 
 
 def wait_settled(cluster: Cluster) -> None:
-    """Wait until a primary serves, both replicas follow and every entrance leads to them."""
+    """Wait until a primary serves, the replicas stream, and every endpoint leads to them."""
     wait_primary(cluster)
     wait_replicas(cluster)
     wait_entrances(cluster)
 
 
 def wait_entrances(cluster: Cluster) -> None:
-    """Wait until a row written through each R/W entrance reads back through each other."""
+    """Wait until a row written through each read-write endpoint can be read through the others."""
 
     def missing() -> str | None:
         try:
@@ -82,11 +82,11 @@ def wait_entrances(cluster: Cluster) -> None:
 
 
 def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
-    """Wait until nothing keeps the cluster from being healthy."""
+    """Wait until the cluster's status reports no problem."""
 
     def missing() -> str | None:
         return "; ".join(status.health(cluster).problems()) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
-    # No marks: whoever has begun a copy waits for it in `wait_replicas`, which shows it.
+    # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.
     wait_progressing(missing, set, "Cluster sain", seconds, advice)

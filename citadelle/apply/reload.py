@@ -1,4 +1,7 @@
-"""Reloads: each component is told to read its files again, then asked what it has."""
+"""Reload the delivered files without a restart, then verify that each component took them.
+
+A new certificate is verified by a TLS handshake with each listener of the container.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,10 @@ from citadelle.model.network import pools
 from citadelle.model.topology.roles import Container, Role
 
 AT_ONCE = 4
-# Patroni takes a signal between two rounds, of PATRONI_LOOP_WAIT seconds at most.
+# Patroni handles a signal between two HA loops, which are at most PATRONI_LOOP_WAIT seconds apart.
 SECONDS, POLL_SECONDS = 120, 0.1
 PLACE = "/etc/citadelle"
-# What PostgreSQL would not take, as it sees its files (manual, 52.7 and 52.10).
+# The errors that PostgreSQL finds in its configuration files (manual, 52.7 and 52.10).
 ERRORS = """
 SELECT 'pg_hba.conf, ligne ' || line_number || ' : ' || error FROM pg_hba_file_rules
 WHERE error IS NOT NULL
@@ -35,7 +38,7 @@ WHERE error IS NOT NULL AND NOT EXISTS
    AND context = 'postmaster');
 """
 RELOAD = "SELECT clock_timestamp(), pg_reload_conf();"
-# The key goes from the file to the socket: printf is the shell's own, and in no command line.
+# printf is a shell builtin, so the private key reaches the socket without being on a command line.
 SET_CERTIFICATE = f"""
 for file; do
   printf 'set ssl cert %s <<\\n%s\\n\\n' "$file" "$(cat "$file")" | socat - {haproxy.ADMIN_SOCKET}
@@ -45,14 +48,15 @@ done
 
 
 def run(cluster: Cluster, actions: Sequence[Action]) -> None:
-    """Reload some containers at once, and write down what they were seen to have taken.
+    """Reload several containers in parallel, and record the files whose reload was verified.
 
     Raises:
-        CitadelleError: for the first that refused a file or kept the old one; the others are done.
+        CitadelleError: for the first container that rejected a file or kept the old one; the others
+            are still reloaded.
     """
     known = {container.name: container for container in cluster.topology.containers}
     there = delivery.listing(cluster, containers.look(cluster)[0], [one.target for one in actions])
-    # A pod's filter first: it may keep out who checks the others.
+    # Reload the packet filters first: the old rules may block the checks of the other containers.
     first = [one for one in actions if one.target in cluster.topology.pause_containers]
     done: dict[str, float] = {}
 
@@ -76,7 +80,7 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
 
 
 def wait_shared(cluster: Cluster) -> None:
-    """Wait until each Patroni has reloaded what it can of the shared configuration."""
+    """Wait until each Patroni has applied the dynamic parameters that need no restart."""
     wanted = desired.of(cluster)
 
     def missing() -> str | None:
@@ -106,12 +110,12 @@ def _postgresql(cluster: Cluster, container: Container, files: Collection[str]) 
 
 def hang_up(cluster: Cluster, container: Container, _files: Collection[str] = ()) -> None:
     """Send SIGHUP to a container's first process."""
-    # Not by `docker kill`: to the engine, any signal means that the container is to stay down.
+    # Not with `docker kill`: after any signal, the engine no longer restarts the container.
     engine.execute(cluster.topology.container(container.name), "sh", "-c", "kill -HUP 1")
 
 
 def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> None:
-    """By the runtime API: a new process would end the sessions of the old one."""
+    """Replace certificates through the runtime API: a new process would end the open sessions."""
     paths = [f"{PLACE}/{path}" for path in files]
     name = cluster.topology.container(container.name)
     said = engine.execute(name, "sh", "-c", SET_CERTIFICATE, "sh", *paths)
@@ -123,14 +127,14 @@ def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> 
 
 
 def reconnect(cluster: Cluster) -> None:
-    """Have pooled sessions replaced once they are free: they hold a database's former settings."""
+    """Have the poolers replace each server connection once it is free, to get the new settings."""
     for pooler in cluster.pgbouncer:
-        with suppress(CitadelleError):  # one that is down has none
+        with suppress(CitadelleError):  # a pooler that is down has no connection
             order_pooler(cluster, pooler, "RECONNECT")
 
 
 def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
-    """Have a pooler read its files again, by its own socket: no password is needed there."""
+    """Send a console command to a pooler through its Unix socket, which needs no password."""
     port = f"--port={cluster.settings.pgbouncer_port}"
     way = (
         "psql",
@@ -156,7 +160,7 @@ def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> 
 
 
 def filters(cluster: Cluster, holders: Collection[str]) -> None:
-    """Load the packet filters of some pods, each at once or not at all: no packet passes unseen."""
+    """Load the packet filters of these pods; each load is atomic, so no packet goes unfiltered."""
 
     def load(name: str) -> None:
         path = f"{PLACE}/{reloadable.FILTER}"
@@ -186,7 +190,7 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
         loaded = said and datetime.fromisoformat(said["lastConfigTime"]).timestamp() >= written
         return None if said and loaded and said["reloadConfigSuccess"] else "anciennes règles"
 
-    # One that is still starting would die of the signal.
+    # A Prometheus that is still starting would be killed by the signal.
     wait_until(lambda: None if state() else "démarre", container.name, SECONDS, poll=POLL_SECONDS)
     hang_up(cluster, container)
     wait_until(missing, f"Règles de {container.name}", SECONDS, poll=POLL_SECONDS)

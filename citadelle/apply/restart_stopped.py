@@ -1,8 +1,8 @@
-"""What the engine could not restart after the machine did: `invoke start`.
+"""Restart the containers that Docker left stopped after a reboot (`invoke start`).
 
-An engine that starts revives its containers all at once. One that lives in another's network (a
-pod's PostgreSQL, its gateway, a pooler) fails when it comes first, and is not tried again: a
-restart policy is for what has run (moby/moby, issue 50326).
+When the engine starts, it starts all containers at once. A container that shares another's network
+namespace (a pod's PostgreSQL, its gateway, a pooler) fails if it comes first. It is not retried,
+because a restart policy only covers containers that have run (moby/moby, issue 50326).
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import words
 
-# How long a container may take to be healthy, in seconds: PostgreSQL replays its log after a power
-# cut (start_period in docker/compose.yaml), on two cores that start all the others.
+# How long a container may take to become healthy. After a power cut, PostgreSQL replays its WAL
+# (start_period in docker/compose.yaml) on two cores that also start all the other containers.
 HEALTHY_SECONDS = 300
 
 
 def start(cluster: Cluster, steps: Steps) -> list[str]:
-    """Start what the engine failed to start; return what does not run because somebody stopped it.
+    """Start the containers that the engine failed to start; return those stopped on purpose.
 
-    Nothing is rendered nor delivered. Allowed during a takeover too: the engine is forbidden to
-    restart a lost site's containers (`dr/`), so they are not counted.
+    Nothing is rendered or delivered. This is also allowed during a takeover: `recovery/dr/`
+    disables the restart policy of a lost site's containers, so they are not counted.
 
     Raises:
-        CitadelleError: when there is no container at all; naming those that do not start or are
-            not healthy in time, and the machines that do not answer. The others run.
+        CitadelleError: if there is no container at all. Also if containers do not start or are not
+            healthy in time, or machines do not answer; the other containers are then running.
     """
     found, silent = containers.look(cluster)
     if not found:
@@ -37,7 +37,7 @@ def start(cluster: Cluster, steps: Steps) -> list[str]:
     refused = {name: said for name in left if (said := _refusal(cluster.topology, name, steps))}
     problems = [f"{name} ne part pas : {said}" for name, said in refused.items()]
     if started := [name for name in left if name not in refused]:
-        # PgBouncer's exporter exits without it, and the engine waits up to a minute to try again.
+        # The exporter exits when PgBouncer is down, and the engine waits up to a minute to retry.
         nodes = {c.node for c in cluster.topology.containers if c.name in started}
         beside = (c.name for c in cluster.topology.containers if c.node in nodes)
         states = containers.words(cluster.topology, found, silent)
@@ -52,7 +52,7 @@ def start(cluster: Cluster, steps: Steps) -> list[str]:
 
 
 def _refusal(topology: Topology, name: str, steps: Steps) -> str:
-    """Start one container; return what the engine says against it, or nothing."""
+    """Start one container; return the engine's error message, or an empty string."""
     try:
         with steps.step(f"{name} : démarrage"):
             engine.containers.start(topology.container(name))
@@ -62,7 +62,7 @@ def _refusal(topology: Topology, name: str, steps: Steps) -> str:
 
 
 def unhealthy(cluster: Cluster, names: list[str], steps: Steps) -> list[str]:
-    """Wait for the health of some containers; return what is late, in French."""
+    """Wait for these containers to be healthy; return a French message if some are not in time."""
 
     def missing() -> str | None:
         seen = containers.health(cluster)

@@ -1,6 +1,7 @@
-"""Passwords and authorities replaced under load, by changes that old and new machines share.
+"""Rotate passwords, certificates and certificate authorities while the cluster serves.
 
-Interrupted, the same command goes on from what lies on disk.
+At each step, updated nodes work with those that are not updated yet. After an interruption, the
+same command resumes from the state on disk.
 """
 
 from __future__ import annotations
@@ -33,21 +34,22 @@ from citadelle.model.topology.roles import Role
 from citadelle.pki import overlap
 from citadelle.pki.overlap import Stage
 
-# Planes that somebody outside the cluster trusts, and who.
+# The planes that are trusted outside the cluster, each with who trusts it (in French).
 OUTSIDE = {
     "server": "les applications (sslrootcert)",
     "admin": "ce qui lit les pages de HAProxy et de la supervision",
     "syslog": "votre collecteur et vos relais d'alertes, s'ils ont nos certificats",
 }
-# Known to the cluster's components alone; BACKUP_KEY stays: what it has encrypted would not open.
+# The passwords that only the cluster's components know. BACKUP_KEY is never rotated, because the
+# existing backups could no longer be decrypted.
 PASSWORDS = tuple(
     c.secret
     for c in credentials.CREDENTIALS
     if not c.rolling and c.secret != "BACKUP_KEY"  # noqa: S105  # a name
 )
-# Patroni reads its file again between two rounds, of PATRONI_LOOP_WAIT seconds at most.
+# Patroni reloads its file between two HA loops, which are at most PATRONI_LOOP_WAIT seconds apart.
 RELOAD_SECONDS = 120
-# Files travel to each machine meanwhile: more than a switchover takes.
+# This pause is longer than a switchover's, because files are delivered to each machine during it.
 PAUSE_SECONDS = 30
 ADVANCE = {
     Stage.ALONE: overlap.announce,
@@ -57,15 +59,15 @@ ADVANCE = {
 
 
 def authorities(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
-    """Replace the authorities of these planes.
+    """Replace the certificate authorities of these planes.
 
-    All steps of a plane that components alone know; of the others one, for who is outside must
-    have the new authority before it issues, and the new certificates before the old one goes.
+    An internal plane goes through every stage. An external plane advances by one stage, because
+    outside parties need the new CA before it issues, and new certificates before the old CA goes.
     """
     for plane in planes:
         overlap.finish(cluster, plane)
-    # What an interruption left: no step before everybody has the last one. It may only now be
-    # there: who is outside has not been given it.
+    # Finish an interrupted stage first: every node must have it before the next one begins.
+    # External planes then stop there, since outside parties have not been given that stage yet.
     if planner.make(cluster).actions:
         _apply(cluster, roll)
         planes = [plane for plane in planes if plane not in OUTSIDE]
@@ -73,12 +75,12 @@ def authorities(cluster: Cluster, planes: Collection[str], roll: OperationContex
 
 
 def _apply(cluster: Cluster, roll: OperationContext) -> None:
-    """Bring the cluster to what lies on disk now, node by node, with the roll's options."""
+    """Apply the files now on disk to the cluster, node by node, with the operation's options."""
     executor.run(replace(roll, cluster=cluster))
 
 
 def _advance(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
-    """Take each plane a step further, and those inside the cluster to the end."""
+    """Advance each external plane by one stage, and each internal plane to the end."""
     while planes:
         for plane in planes:
             ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
@@ -91,10 +93,10 @@ def _advance(cluster: Cluster, planes: Collection[str], roll: OperationContext) 
 
 
 def everything(cluster: Cluster, roll: OperationContext) -> None:
-    """Replace all that the cluster alone knows, and every certificate, in three rolls.
+    """Rotate the internal passwords and CAs, and every certificate, in three rolling passes.
 
-    The first one brings the new passwords, the new certificates and the new authorities at once:
-    nodes with and without them work together.
+    The first pass brings the new passwords, certificates and CAs at once: nodes that have them work
+    with nodes that do not.
     """
     _change_passwords(cluster, roll)
     cluster = Cluster.load(cluster.home)
@@ -106,22 +108,22 @@ def everything(cluster: Cluster, roll: OperationContext) -> None:
 
 
 def certificates(cluster: Cluster, roll: OperationContext) -> None:
-    """Issue every certificate anew, with another key."""
+    """Reissue every certificate with a new key."""
     pki.renew(cluster)
     _apply(cluster, roll)
 
 
 def passwords(cluster: Cluster, roll: OperationContext) -> None:
-    """Give every internal password another value; pooled clients wait for a second or two."""
+    """Rotate every internal password; pooled clients wait for a second or two."""
     _change_passwords(cluster, roll)
-    # Patroni's neighbours in its container read the passwords at their start.
+    # The other processes of Patroni's container only read the passwords when they start.
     _apply(Cluster.load(cluster.home), roll)
 
 
 def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
-    """Have everybody use the new ones; some still remember the old file.
+    """Switch every component to new passwords; some processes keep the old file until a restart.
 
-    From etcd's on, `up` would end it too, with a cut: .env has the new ones.
+    From the etcd step on, .env has the new passwords, so `up` could also finish, with an outage.
     """
     old, new = _renewed(cluster, roll)
     steps, image = Steps(), images.name(new.topology, "pod")
@@ -135,31 +137,31 @@ def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
         applied.record(new)
     with steps.step("Patroni"):
         _reload_patroni(new)
-        # Whoever replicates has the new ones from now on.
+        # From now on, every replica has the new passwords.
         _change_roles(new, accounts.PATRONI_ROLES)
     if any(_opens(new, pooler) for pooler in new.pgbouncer):
-        # An interruption came after their role had changed: the others follow at once.
+        # A previous run was interrupted after the poolers' role changed: update all poolers now.
         delivery.deliver(new, image, poolers)
         _reload_poolers(new)
         old = new
     pausing = pause.paused(old, steps, seconds=PAUSE_SECONDS, wait=Wait(roll.patience))
     with pausing as held, steps.step("PgBouncer"):
-        # First: should a machine die now, the old password still opens everywhere.
+        # Deliver first: if a machine dies now, the old password still works everywhere.
         delivery.deliver(new, image, poolers)
         _change_roles(new, accounts.OWN_ROLES)
         _reload_poolers(new)
     if problem := held.problem():
         console.print(f"[yellow]![/] {plain(problem)}")
-    # What a pooler was refused while its role had another password than its file, it remembers.
+    # A pooler remembers for a while the logins that failed while its password was out of date.
     readiness.wait_healthy(new)
     new.home.rotation.unlink()
 
 
 def _renewed(cluster: Cluster, roll: OperationContext) -> tuple[Cluster, Cluster]:
-    """Return the cluster with the old passwords, which are kept meanwhile, and with new ones."""
+    """Save the old passwords, generate new ones, and return the cluster with each set."""
     kept = cluster.home.rotation
     if not kept.exists():
-        # Nothing else may be pending: it would be delivered too.
+        # Apply any pending change first; otherwise it would be delivered with the passwords.
         _apply(cluster, roll)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
         files.replace(kept, compose.env_file(known).encode(), 0o600)
@@ -171,7 +173,7 @@ def _renewed(cluster: Cluster, roll: OperationContext) -> tuple[Cluster, Cluster
 
 
 def _reload_patroni(new: Cluster) -> None:
-    """Have Patroni read its file again, and wait until each knows the new password of its API."""
+    """Reload every Patroni, and wait until each accepts the new password of its REST API."""
     patroni = Patroni(new)
     for container in new.topology.containers:
         if container.role is Role.PG:
@@ -184,7 +186,7 @@ def _reload_patroni(new: Cluster) -> None:
 
 
 def _obeys(patroni: Patroni, node: str) -> bool:
-    """Tell whether a node takes an order; this one has no effect: there is nothing to cancel."""
+    """Tell whether a node accepts the API password, by cancelling a restart that is not planned."""
     try:
         answer = patroni.request(node, "DELETE", "/restart", auth=patroni.auth)
     except httpx.HTTPError:
@@ -203,7 +205,7 @@ def _reload_poolers(cluster: Cluster) -> None:
 
 
 def _opens(cluster: Cluster, pooler: str) -> bool:
-    """Tell whether a pooler's console takes the password of .env."""
+    """Tell whether a pooler's admin console accepts the password of .env."""
     try:
         pgbouncer.console(cluster, pooler).close()
     except CitadelleError:

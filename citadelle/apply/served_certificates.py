@@ -1,4 +1,4 @@
-"""Which certificate each listener of a container shows, by a handshake."""
+"""Check with a TLS handshake which certificate each listener of a container presents."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from citadelle.model.topology.roles import Container, Role
 from citadelle.pki import chains
 from citadelle.pki.site import folder
 
-# From inside the pod; in TLS 1.3, the server shows its certificate before it asks for one.
+# This runs inside the pod. A TLS 1.3 server sends its certificate before it asks for the client's.
 ON_LOOPBACK = "import ssl, sys; print(ssl.get_server_certificate(('127.0.0.1', sys.argv[1])))"
 
 
 def outdated(cluster: Cluster, container: Container) -> str | None:
-    """Return, in French, a listener that does not show the certificate of build/pki, if any."""
+    """Name, in French, a listener that does not present its certificate of build/pki, if any."""
     specs = {(spec.plane, spec.name): spec for spec in certificates(cluster.topology)}
     try:
         for port, plane, name, shown in _handshakes(cluster, container):
@@ -34,14 +34,14 @@ def outdated(cluster: Cluster, container: Container) -> str | None:
 
 
 def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, str, str, bytes]]:
-    """Yield each port, the plane and name of its certificate, and the one that it shows."""
+    """Yield each port with its certificate's plane and name, and the certificate it presents."""
     topology, node = cluster.topology, container.node
     for listener in LISTENERS:
         if listener.guard is container.role and node in topology.of(listener.kind):
             port = getattr(cluster.settings, listener.port.lower())
             shown = _shown(topology.inside(node, listener.network), port, listener.protocol)
             yield port, listener.server_plane, node, shown
-    # Those of the loopback, each asked from a container of its pod that has Python.
+    # A loopback listener is queried from a container of its pod that has Python.
     inner = {
         Role.PG: (node, cluster.settings.patroni_rest_port, "rest"),
         Role.ALERTS: (f"{node}-net", cluster.settings.alerts_port, "admin"),
@@ -53,7 +53,8 @@ def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, s
 
 
 def _shown(address: str, port: int, protocol: Protocol) -> bytes:
-    # Nothing is sent, and what is shown is compared byte for byte: even an expired one is read.
+    # No verification, so that an expired certificate can be read: no data is sent, and the caller
+    # compares the certificate byte for byte.
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     with https.connection(address, port, https.TIMEOUT_SECONDS) as raw:

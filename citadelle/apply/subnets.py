@@ -1,4 +1,4 @@
-"""What Docker cannot change under running containers: the subnets of their networks."""
+"""Stop the cluster when a subnet changes: Docker cannot change it under running containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What stops a cluster or takes it away, and touches nothing else."""
+"""Stop or destroy a cluster, touching only the objects that carry its labels."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from citadelle.observe.operations import dr_state
 
 
 class NetworksLeftError(CitadelleError):
-    """Containers and volumes are gone; the engine keeps a network until it restarts."""
+    """The containers and volumes are gone, but the engine keeps a network until it restarts."""
 
 
 def down(cluster: Cluster) -> None:
-    """Stop and remove containers and networks; the volumes stay, out of a prune's reach.
+    """Stop and remove the containers and networks; keep the volumes, protected from a prune.
 
-    They are found by their labels, not by Compose's file: any release may have made them.
+    Objects are found by label and not from the Compose file, as any release may have created them.
 
     Raises:
-        CitadelleError: during a takeover: containers made anew would restart the lost site.
+        CitadelleError: during a takeover, since recreated containers would restart the lost site.
     """
     dr_state.refuse(cluster.home, "Arrêter")
     present = services(cluster)
-    # Delay lines (`invoke wan`) are not compose's: they would outlive the networks that they slow.
+    # Compose does not own the delay containers of `invoke wan`: they would outlive their networks.
     engine.containers.remove(*owned(cluster, "container", line=None))
     # PostgreSQL first: without etcd, Patroni could neither release its lease nor stop quickly.
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
@@ -38,31 +38,31 @@ def down(cluster: Cluster) -> None:
     keeper.hold_everywhere(cluster, stopping=True)
     engine.containers.remove(*present)
     networks = owned(cluster, "network")
-    # One that another container has joined stays, as with `docker compose down`.
+    # A network that another container has joined stays, as with `docker compose down`.
     if unused := [name for name in networks if not engine.networks.get(name).members]:
         with suppress(CitadelleError):  # `up` uses it again
             engine.networks.remove(*unused)
 
 
 def release_address(names: Iterable[str]) -> None:
-    """Stop the keepalived among some containers: killed, it leaves its rules on the machine."""
+    """Stop the keepalived containers among these: a killed one leaves its rules on the machine."""
     if found := [name for name in names if name.endswith("-vip")]:
-        with suppress(CitadelleError):  # removing it says what is wrong
+        with suppress(CitadelleError):  # the removal that follows reports the error
             engine.containers.stop(*found)
 
 
 def _batches(names: Sequence[str]) -> list[list[str]]:
-    """Return the containers that may end together; those that hold a pod's network come last.
+    """Group the containers that can be stopped together; the pause containers come last.
 
-    These end one by one: when several leave a network at once, the engine may miscount its
-    endpoints, and then refuses to remove it until it restarts (moby#42119).
+    Those stop one by one: when several leave a network at once, the engine may miscount its
+    endpoints, and then refuses to remove the network until it restarts (moby#42119).
     """
     pods = [name for name in names if name.endswith("-net")]
     return [[name for name in names if name not in pods], *([name] for name in pods)]
 
 
 def services(cluster: Cluster) -> list[str]:
-    """Return the cluster's long-lived containers: no restored copy, no operator's command."""
+    """Return the cluster's long-lived containers, without restored copies and one-off commands."""
     return [one.name for one in engine.containers.find(*owned(cluster, "container")) if one.lasting]
 
 
@@ -81,7 +81,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
             with suppress(CitadelleError):
                 engine.remove(kind, *batch)
-        # Then, one by one, what is left, to say why.
+        # Remove the rest one by one, to report the reason of each failure.
         left_over = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         removed += [f"{kind} {name}" for name in known if name not in left_over]
         for name in left_over:
@@ -102,7 +102,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
 
 
 def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
-    """Let the volumes go, and delete the files that the engine would leave on dedicated disks."""
+    """Unprotect the volumes, and delete the files that the engine leaves on dedicated disks."""
     for machine in machines:
         if keepers := keeper.found(cluster, ca, [machine]):
             with suppress(CitadelleError):  # the volumes that stay are named afterwards

@@ -1,4 +1,4 @@
-"""Debian's corrections reach the cluster: what is newer, images anew, node by node."""
+"""Apply Debian's updates: find newer packages, rebuild the images, replace the nodes in turn."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from citadelle.deploy.packages import Newer, Package
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.machine import HERE, Machine
 
-# What images hold, by their name.
+# The installed packages, by image name.
 Held = Mapping[str, Sequence[Package]]
-# A lock of pip: « patroni==4.1.5 \ ».
+# A line of pip's lock file, such as « patroni==4.1.5 \ ».
 _LOCKED = re.compile(r"^([\w.-]+)==(\S+)", re.MULTILINE)
-# Stages without a name: those of the last hours still save the next cluster's build some time.
+# Unnamed build stages are kept for this long, because they speed up the next cluster's build.
 _UNNAMED_HOURS = 24
 _SECURITY = {True: "oui", False: "", None: "?"}
 
@@ -33,11 +33,11 @@ _SECURITY = {True: "oui", False: "", None: "?"}
 class AvailableUpdates:
     """What an update would change."""
 
-    # By version, the images in use that hold the earlier one.
+    # For each package update, the images in use that have the older version.
     changes: Mapping[Newer, Sequence[str]]
-    # Images must be made: Debian has newer packages, or this project's own files have changed.
+    # The images must be rebuilt: Debian has newer packages, or this project's files have changed.
     outdated: bool
-    # Containers run other images than those that are ready for them.
+    # Some containers do not run the images that are ready for them.
     behind: bool
 
     def __bool__(self) -> bool:
@@ -45,10 +45,10 @@ class AvailableUpdates:
 
 
 def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
-    """Compare the images in use with those that are ready, and these with what Debian has.
+    """Compare the running images with those that are ready, and those with Debian's packages.
 
     Raises:
-        CitadelleError: Debian does not answer, and no bundle has brought other images.
+        CitadelleError: if Debian does not answer and no bundle has brought other images.
     """
     image_build.take_running(cluster, steps)
     running, ready = _running(cluster), images.ready(cluster.topology)
@@ -59,7 +59,7 @@ def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     with steps.step("Versions que Debian propose"):
         newer = _newer(best, held, alone=not behind)
     if running and ready and not (newer or behind):
-        # Of every machine: each image store has its own identifier for the same image.
+        # Ask every machine: each image store has its own identifier for the same image.
         used = containers.images(cluster.topology, containers.inspected(cluster))
         freshness.confirm(cluster.home, used)
     found = changes(running if behind else best.values(), best, held, newer)
@@ -67,9 +67,9 @@ def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
 
 
 def _running(cluster: Cluster) -> set[str]:
-    """Return the images that the cluster's containers were made from, as this machine's.
+    """Return the images of the cluster's containers, under their names on this workstation.
 
-    It has taken them, and may be the only one that reaches Debian.
+    The workstation has a copy of them, and may be the only machine that can reach Debian.
     """
     found = containers.inspected(cluster)
     return {str(found[name].image) for name in cluster.topology.container_names if name in found}
@@ -84,7 +84,7 @@ def _stage(image: str) -> str:
 
 
 def _newer(best: Mapping[str, str], held: Held, *, alone: bool) -> set[Newer]:
-    """Ask Debian; without an answer there is nothing to tell, unless a bundle told something."""
+    """Ask Debian for newer packages; a failure only raises if Debian is the ``alone`` source."""
     if not best:
         return set()
     try:
@@ -98,10 +98,10 @@ def _newer(best: Mapping[str, str], held: Held, *, alone: bool) -> set[Newer]:
 def changes(
     used: Iterable[str], best: Mapping[str, str], held: Held, newer: Iterable[Newer]
 ) -> dict[Newer, list[str]]:
-    """Return what changes between images in use and the next ones, with Debian's newer packages.
+    """Return the packages that differ between the images in use and the next ones to be built.
 
-    Patroni's wheels go by the lock of this project. Whether a change closes a hole is only known
-    of what Debian offers now.
+    The versions of Patroni's wheels come from this project's lock file. Whether a change is a
+    security fix is only known for the packages that Debian offers now.
     """
     offered = {(one.name, one.installed): one for one in newer}
     text = images.LOCK.read_text(encoding="utf-8")
@@ -121,7 +121,7 @@ def changes(
 
 
 def show(news: AvailableUpdates) -> None:
-    """Print what is newer, then what it comes to."""
+    """Print the available updates and a summary."""
     if news.changes:
         grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
         for one, stages in sorted(news.changes.items(), key=lambda row: row[0].name):
@@ -131,9 +131,9 @@ def show(news: AvailableUpdates) -> None:
         if any(one.security is None for one in news.changes):
             grid.caption = "« ? » : ni un bundle ni le verrou de Patroni ne le disent."
         console.print(grid)
-        holes = sum(one.security is True for one in news.changes)
+        security_fixes = sum(one.security is True for one in news.changes)
         packages = quantity(len(news.changes), "paquet")
-        console.print(f"{packages} à changer, dont {holes} pour une faille connue.")
+        console.print(f"{packages} à changer, dont {security_fixes} pour une faille connue.")
     elif news:
         console.print("Les fichiers des images ont changé dans le projet, pas leurs paquets.")
     else:
@@ -141,11 +141,11 @@ def show(news: AvailableUpdates) -> None:
 
 
 def run(roll: OperationContext, news: AvailableUpdates) -> None:
-    """Make the images anew if they must be, then replace the nodes one by one.
+    """Rebuild the images if needed, then replace the nodes one by one.
 
     Raises:
-        CitadelleError: the cluster is not healthy, or an image cannot be made: what runs stays;
-            a node did not come back: the others stay.
+        CitadelleError: with nothing replaced if the cluster is not healthy or an image cannot be
+            built; with the remaining nodes untouched if a node does not come back.
     """
     cluster, steps = roll.cluster, roll.steps
     runs = bool(_running(cluster))
@@ -163,7 +163,7 @@ def run(roll: OperationContext, news: AvailableUpdates) -> None:
 
 
 def remove_old(cluster: Cluster) -> list[str]:
-    """Remove this cluster's images of other tags, which no container uses, and their bundle's."""
+    """Remove this cluster's unused images of other tags, and the bundle images behind them."""
     elsewhere = [machine for machine in cluster.topology.machines if machine.ssh]
     for machine in elsewhere:
         engine.images.remove(*_old(cluster, machine))
@@ -179,7 +179,7 @@ def _old(cluster: Cluster, machine: Machine) -> list[str]:
     current = {images.name(cluster.topology, stage) for stage in images.STAGES}
     found = engine.containers.everything(machine)
     used = {one.image for one in found}
-    # The keeper names a pods' image by its identifier: that one's last name cannot go.
+    # The keeper container refers to a pod image by identifier, so that image's last tag must stay.
     pods = engine.images.identifiers(f"{cluster.name}/pod", machine)
     held = {one.image_id for one in found} - {pods.get(name) for name in current}
     used |= {name for name, identifier in pods.items() if identifier in held}

@@ -1,4 +1,4 @@
-"""After a change: the virtual address has one holder, and leads to the primary."""
+"""Wait until exactly one machine holds the virtual IP address, and it leads to the primary."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
 
-# An election takes two seconds; a busy machine starts a container in ten.
+# A VRRP election takes two seconds, and a busy machine needs ten to start a container.
 SECONDS = 60
 
 
 def wait(cluster: Cluster, steps: Steps) -> None:
-    """Wait until an application that knows no other host writes; nothing without an address."""
+    """Wait until a write through the virtual IP address succeeds, if the cluster has one."""
     topology = cluster.topology
     if not topology.vip:
         return

@@ -1,4 +1,4 @@
-"""A machine taken out of service, and brought back. Run again, each goes on from what it finds."""
+"""Drain a machine for maintenance and resume it; an interrupted command can be run again."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def begun(name: str) -> Maintenance:
 
 
 def plan(cluster: Cluster, name: str) -> list[Action]:
-    """Return what is left to do; CitadelleError, and nothing touched, when it must not be done."""
+    """Return the remaining actions of a drain; raise CitadelleError if it must not be done."""
     machine(cluster, name)
     dr_state.refuse(cluster.home, "Vider une machine")
     if (state := maintenance_state.read(cluster)) and state.machine != name:
@@ -75,7 +75,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
 
 
 def drain(roll: OperationContext, state: Maintenance, hours: int) -> None:
-    """Move the service away from a machine, stop its nodes, and silence them for some hours."""
+    """Move the service off a machine, stop its nodes, and silence their alerts for ``hours``."""
     cluster, name = roll.cluster, state.machine
     actions = plan(cluster, name)
     planner.show(actions)
@@ -100,7 +100,7 @@ def _undrained(cluster: Cluster, name: str) -> str | None:
 
 
 def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
-    """Return what is seen, and what starts a machine's nodes; CitadelleError if they must not."""
+    """Return the status and the actions that start a machine's nodes; raise if they must not."""
     dr_state.refuse(cluster.home, "Relancer une machine")
     if name in (seen := status.health(cluster)).silent:
         raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
@@ -116,7 +116,7 @@ def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
 
 
 def recorded(cluster: Cluster, name: str) -> Maintenance | None:
-    """Return the record. If etcd has lost its quorum, start the machine at once, then raise."""
+    """Return the maintenance record; if etcd has no quorum, start the machine's nodes and raise."""
     try:
         return maintenance_state.read(cluster)
     except CitadelleError as error:
@@ -128,7 +128,7 @@ def recorded(cluster: Cluster, name: str) -> Maintenance | None:
 
 
 def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
-    """Wait for no node, which may need what has failed elsewhere; return what to say."""
+    """Start all containers and return the error to raise; no wait, as another node has failed."""
     if names := [one for action in actions for one in action.containers]:
         engine.containers.start(*map(cluster.topology.container, names))
     return CitadelleError(
@@ -159,5 +159,5 @@ def resume(roll: OperationContext, state: Maintenance) -> None:
         roll.notes.append(f"Le primaire, {leader}, est distant : « invoke switchover » le ramène.")
     etcd_leader.keep_apart(cluster, roll.steps)
     vip.wait(cluster, roll.steps)
-    # Prometheus has yet to see that the alerts are over.
+    # Keep the silence for one more minute, until Prometheus sees that the alerts are over.
     alerts.silence_machine(cluster, name, 1)

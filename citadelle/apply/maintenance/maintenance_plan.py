@@ -1,4 +1,4 @@
-"""The actions that take a machine out of service, and those that bring it back. Pure."""
+"""Compute the actions that take a machine out of service and bring it back. No I/O."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ REMOTE_WAIT = "chaque commit attend le site distant, jusqu'à la fin de la maint
 
 
 def without(topology: Topology, nodes: list[str]) -> Topology:
-    """Return what is left to talk to; never to render files from."""
+    """Return the topology without these nodes, to reach the others; never render files from it."""
     left = tuple(node for node in topology.inventory.nodes if node.name not in nodes)
     return replace(topology, inventory=replace(topology.inventory, nodes=left))
 
@@ -40,28 +40,28 @@ def refusals(topology: Topology, machine: str) -> Iterator[str]:
         yield "elle porte le dernier PostgreSQL qui peut être primaire"
     elif len(left.pg) == 1 and topology.settings.synchronous_strict == "oui":
         yield "sans réplica, SYNCHRONOUS_STRICT bloquerait les commits"
-    entrances = {"le seul HAProxy": left.haproxy, "le seul PgBouncer": left.pgbouncer}
-    yield from (f"elle porte {what}" for what, others in entrances.items() if not others)
+    endpoints = {"le seul HAProxy": left.haproxy, "le seul PgBouncer": left.pgbouncer}
+    yield from (f"elle porte {what}" for what, others in endpoints.items() if not others)
     if topology.vip and not left.vip_nodes:
         yield "aucune autre machine ne peut porter l'adresse virtuelle"
 
 
 def problems_elsewhere(seen: Status, machine: str) -> list[str]:
-    """Return the cluster's problems, but those of this machine's absence."""
+    """Return the cluster's problems, except those caused by this machine's absence."""
     nodes = nodes_of(seen.topology, machine)
     alone = [NO_STANDBY] if len({*seen.topology.pg} - {*nodes}) == 1 else []
     return [one for one in seen.problems() if not one.startswith((f"{machine} :", *nodes, *alone))]
 
 
 def stand_ins(topology: Topology, machine: str) -> list[str]:
-    """Return the remote standbys that must accept to be synchronous while this machine is away."""
+    """Return the remote standbys that must be allowed to be synchronous during the maintenance."""
     left = without(topology, nodes_of(topology, machine)).pg
     remote = [node for node in left if not topology.sync_priority(node)]
     return remote if len(left) - len(remote) <= 1 else []
 
 
 def drain(seen: Status, machine: str) -> Iterator[Action]:
-    """Yield what is left to do before nothing runs there."""
+    """Yield the remaining actions that stop everything on a machine."""
     topology, reason = seen.topology, f"maintenance de {machine}"
     synchronous = {member.name for member in seen.members if member.role == "sync_standby"}
     if not synchronous & {*(remote := stand_ins(topology, machine))}:
@@ -77,14 +77,14 @@ def drain(seen: Status, machine: str) -> Iterator[Action]:
 
 
 def resume(seen: Status, machine: str) -> Iterator[Action]:
-    """Yield the starts of what is stopped there, as it was."""
+    """Yield the actions that start a machine's stopped containers, unchanged."""
     for _, target, names in _parts(seen.topology, machine, STARTING):
         if left := tuple(name for name in names if seen.containers[name] in STOPPED):
             yield Action(Kind.RESUME, target, f"arrêté sur {machine}", containers=left)
 
 
 def meanwhile(seen: Status) -> Iterator[Action]:
-    """Yield what mends the other machines during a maintenance; any change waits for its end."""
+    """Yield the repairs of the other machines during a maintenance; changes wait for its end."""
     drained = seen.topology.machine(seen.drained[0])
     for machine in seen.topology.machines:
         yield from resume(seen, machine.name) if machine != drained else ()

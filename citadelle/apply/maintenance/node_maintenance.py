@@ -1,4 +1,4 @@
-"""How one node stops for its machine's maintenance and starts again, while the others serve."""
+"""Stop one node for its machine's maintenance and start it again, while the others serve."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from citadelle.observe import copying
 from citadelle.observe.operations.maintenance_state import nodes_of
 
 KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
-# docker/overrides/promotion.py
+# While this file exists, the standby may be synchronous (docker/overrides/promotion.py).
 SYNC = "/run/patroni/sync"
-# A disk that waits for the network, or for its key.
+# How long a disk may take to be mounted: it may wait for the network or for its encryption key.
 DISK_SECONDS = 600
 ADVICE = "Voir « invoke status »."
 
@@ -43,7 +43,7 @@ def act(roll: OperationContext, action: Action) -> None:
 
 
 def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
-    """Let a remote standby be synchronous, or no longer; wait until its Patroni says so."""
+    """Allow or forbid a remote standby to be synchronous, and wait until Patroni shows it."""
     engine.execute(
         cluster.topology.container(node), *(["touch"] if allowed else ["rm", "-f"]), SYNC
     )
@@ -80,7 +80,7 @@ def _stop(roll: OperationContext, action: Action) -> None:
 
 
 def _stop_balancer(roll: OperationContext, node: str) -> None:
-    """Stop it under a pause, if a pooler of another machine goes through it."""
+    """Stop a load balancer during a pause, if a pooler of another machine goes through it."""
     topology = roll.cluster.topology
     left = maintenance_plan.without(topology, nodes_of(topology, topology.machine(node).name))
 
@@ -98,7 +98,7 @@ def _stop_balancer(roll: OperationContext, node: str) -> None:
 
 
 def _start(cluster: Cluster, action: Action) -> None:
-    """Start its containers, the network first, and wait until it serves."""
+    """Start a node's containers, the pause container first, and wait until the node serves."""
     topology, node, patroni = cluster.topology, action.target, Patroni(cluster)
     wait_until(lambda: _diskless(cluster, action.containers), node, DISK_SECONDS, poll=3)
     if node in cluster.pg:

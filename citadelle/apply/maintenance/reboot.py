@@ -1,4 +1,7 @@
-"""Every machine rebooted in turn, each drained first; the record in etcd says where it stopped."""
+"""Reboot every machine in turn, or drain one machine for maintenance and resume it.
+
+A record in etcd says how far the operation went, so an interrupted command can be run again.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,7 @@ def await_last(roll: OperationContext, minutes: int) -> None:
 
 @dataclass(frozen=True)
 class Reboot:
-    """One run. ``alone`` is taken for each phase: the lock is on a machine that may reboot."""
+    """A rolling reboot. ``alone`` takes the lock for each phase, since its machine may reboot."""
 
     roll: OperationContext
     roots: Mapping[Machine, Sudo]

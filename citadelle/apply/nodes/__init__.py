@@ -1,0 +1,1 @@
+"""Operations on nodes: add, remove, restart, move to another disk, and choose a leader."""

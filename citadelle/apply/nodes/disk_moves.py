@@ -1,9 +1,9 @@
-"""Moves the volumes of a stopped node to the disks that machines.yml describes.
+"""Move the volumes of a stopped node to the disks that machines.yml describes.
 
-The files are copied to a second volume and read back; until then the node can start again as it
-was. Its containers are then removed and a record is made, an empty volume on the same engine: from
-there on, whoever comes next finishes. The former files are renamed, so that no volume of a node
-ever leads to them again, and kept until `invoke disks.forget`.
+The files are copied to a second volume and verified; until then the node can restart as it was. Its
+containers are then removed, and an empty volume on the same engine records the move. From that
+point, any later command can finish it. The former files are renamed, so that no node's volume ever
+points to them again, and are kept until `invoke disks.forget`.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, 
 from citadelle.observe.operations import restore_state
 
 Tell = Callable[[str], None]
-# What docker/postgres/disks.py leaves of the WAL that it has copied to its disk.
+# Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
 FORMER_WAL = "/pgdata/pg_wal.ancien"
 
 
 def resume(cluster: Cluster, steps: Steps) -> bool:
-    """Finish the moves that were cut short after their copy was verified; tell if any was."""
+    """Finish the moves interrupted after their copy was verified; tell whether there were any."""
     done = len(steps.durations)
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
@@ -41,15 +41,15 @@ def resume(cluster: Cluster, steps: Steps) -> bool:
 
 
 def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ()) -> None:
-    """Make the missing volumes, and move those of the nodes that do not run.
+    """Create the missing volumes, and move the volumes of the nodes that are not running.
 
-    Of the containers about to be ``replaced``, also those that could not start otherwise.
+    A node about to be ``replaced`` is moved even if it runs, when it could not start otherwise.
     """
     delivery.create_volumes(cluster)
     moves = disk_checks.pending(cluster)
     urgent = {m.node for m in moves if disk_checks.leaves_wal(m) and m.node in replaced}
     for node in dict.fromkeys(one.node for one in moves):
-        # What restores it knows the volumes as they were when it began.
+        # A restore in progress relies on the volumes as they were when it began.
         if node == restore_state.node(cluster) and restore_state.read(cluster).stage:
             continue
         if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
@@ -58,10 +58,10 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
 
 
 def move(cluster: Cluster, node: str, tell: Tell) -> None:
-    """Stop a node and move what must; it is left without the containers that used those volumes.
+    """Stop a node and move its misplaced volumes; the containers that used them are removed.
 
     Raises:
-        CitadelleError: with the node started again where it was, when a copy fails.
+        CitadelleError: if a copy fails; the node is then started again on its former disks.
     """
     store = disk_volumes.store(cluster, cluster.topology.machine(node))
     moves = [m for m in disk_checks.moves(cluster, store.machine, store.places()) if m.node == node]
@@ -79,7 +79,8 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
                 f"{node} a été relancé pendant la copie : « invoke up » la refait."
             )
     except BaseException:
-        # The gateway too, which was stopped before; never a server that was down to begin with.
+        # Also start the gateway, which was stopped earlier, but never a server that was already
+        # down.
         with suppress(CitadelleError):
             served = cluster.topology.container(node) in running
             engine.containers.start(*(present if served else running))
@@ -94,7 +95,7 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
 
 
 def _containers(cluster: Cluster, node: str) -> list[str]:
-    """Return those of a node that exist, but for its network."""
+    """Return a node's existing containers, except its pause and import containers."""
     topology = cluster.topology
     present = owned(cluster, "container", [topology.machine(node)])
     names = (n for n in topology.services(node) if n not in (f"{node}-net", f"{node}-import"))
@@ -110,25 +111,25 @@ def _started(containers: Sequence[str]) -> list[datetime]:
 
 
 def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> None:
-    """Have a verified copy of each volume at its next place."""
+    """Make a verified copy of each volume at its new location."""
     node = moves[0].node
     engine.containers.remove(store.worker(node))
     ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
     touched = [one.volume for one in moves]
-    # A WAL that moves is linked from the data.
+    # The data volume has a symbolic link to the WAL, so moving the WAL touches it too.
     for volume in (*touched, *([f"data-{node}"] if any(map(is_wal, touched)) else ())):
         if others := sorted({*store.users(volume)} - ours):
             raise CitadelleError(
                 f"{store.name(volume)} sert à {', '.join(others)} : supprimez ce conteneur "
                 "(une copie restaurée : « invoke restore.drop »), puis « invoke up »."
             )
-    # First: the data's own copy must have it.
+    # Move the WAL back into the data volume first, so that the copy of the data includes it.
     if any(map(disk_checks.leaves_wal, moves)):
         store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, tell)
     for one in (one for one in moves if one.target or not is_wal(one.volume)):
         copy = COPY + one.volume
         if store.places().get(copy, one.target) != one.target:
-            disk_volumes.delete(cluster, store.machine, [copy])  # for a place that was given up
+            disk_volumes.delete(cluster, store.machine, [copy])  # it was for another location
         disk_volumes.add(cluster, store.machine, copy, one.target)
         keeper.hold(cluster, store.machine, stopping=True)
         if one.source or not is_wal(one.volume):
@@ -137,9 +138,9 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> 
 
 
 def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
-    """Make the volume that will have the former files of another, and return its name."""
+    """Create the volume that will keep another volume's former files, and return its name."""
     name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
-    # The volume first: it is how its folder is found again.
+    # Create the volume before its directory, because the directory is found through it.
     store.create(name, place, labels(cluster))
     store.make(name, place)
     keeper.hold(cluster, store.machine, stopping=True)
@@ -147,7 +148,7 @@ def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
 
 
 def _begin(cluster: Cluster, store: Store, one: Move) -> None:
-    """Record that the copy is the volume from now on."""
+    """Record that the copy replaces the volume from now on."""
     wal = is_wal(one.volume)
     former = "" if wal and not one.source else _former(cluster, store, one.volume, one.source)
     marks = {"former": former, "move": datetime.now(UTC).isoformat()}
@@ -156,13 +157,13 @@ def _begin(cluster: Cluster, store: Store, one: Move) -> None:
 
 
 def _finish(cluster: Cluster, store: Store, volume: str) -> None:
-    """Do what the record says; each step may have been done already."""
+    """Complete a recorded move; each step may already have been done."""
     record, places, copy = store.marks(SWITCH + volume), store.places(), COPY + volume
     if (target := record.get("target")) and not store.survey(target).mounted:
         raise CitadelleError(f"{volume} va sur {target}, qui n'est plus monté : montez-le.")
     if volume not in places or store.marks(volume).get("move") != record["move"]:
         former = record["former"]
-        # A disk that died since keeps nobody from using the copy.
+        # A former disk that has failed since must not prevent the use of the copy.
         if former and (not places[former] or store.survey(places[former]).mounted):
             store.rename(places[former], volume, former, RETIRE)
         keeper.hold(cluster, store.machine, stopping=True, but=[store.name(volume)])
@@ -172,7 +173,7 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
     if "target" in record:
         keeper.hold(cluster, store.machine, stopping=True)
         store.rename(record["target"], copy, volume, RENAME)
-    # The record last: nothing starts while it is there.
+    # Remove the record last: no container is started while it exists.
     spent = [store.name(copy)] if "target" in record else []
     spent.append(store.name(SWITCH + volume))
     keeper.hold(cluster, store.machine, stopping=True, but=spent)
@@ -181,7 +182,7 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
 
 
 def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
-    """Put the WAL on its new disk; cut short, PostgreSQL's next start does it."""
+    """Move the WAL to its new disk; if this is interrupted, PostgreSQL's next start finishes it."""
     data, wal = f"data-{node}", f"wal-{node}"
     store.work("link", {data: DATA, wal: WAL}, lambda text: tell(f"{wal}, {text}"))
     place = store.places()[data]
@@ -189,7 +190,7 @@ def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
 
 
 def tidy(cluster: Cluster) -> None:
-    """Once all runs: keep only what no service has, and drop the gauges of former disks."""
+    """Once all runs, protect only the volumes that no service uses, and drop stale disk gauges."""
     keeper.hold_everywhere(cluster)
     wanted = devices(cluster.topology)
     for machine in cluster.topology.machines:
@@ -200,12 +201,12 @@ def tidy(cluster: Cluster) -> None:
 
 
 def formers(store: Store) -> dict[str, str]:
-    """Return the place of what moves have left: former files, and copies that were given up."""
+    """Return the location of each volume left by a move: former files and abandoned copies."""
     return {v: place for v, place in store.places().items() if v.startswith((FORMER, COPY))}
 
 
 def forget(cluster: Cluster) -> None:
-    """Delete them all; CitadelleError while a node may need them."""
+    """Delete the volumes left by moves; raise CitadelleError while a node may still need them."""
     disk_checks.refuse_unfinished(cluster, cluster.topology.nodes)
     for problem in disk_checks.absent(cluster).values():
         raise CitadelleError(f"{problem} Rien n'a été supprimé.")
@@ -218,9 +219,9 @@ def forget(cluster: Cluster) -> None:
 
 
 def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) -> None:
-    """Take a node's disks as they are, where its volumes are lost; no file is deleted.
+    """Recreate a node's lost volumes on its disks as they are now; no file is deleted.
 
-    ``confirmed`` is told, in French, what each volume will have.
+    ``confirmed`` receives a French description of what each volume will contain.
     """
     store = disk_volumes.store(cluster, cluster.topology.machine(node))
     disk_checks.refuse_unfinished(cluster, [node], wal=False)

@@ -1,4 +1,4 @@
-"""Promoting the most advanced node when Patroni cannot choose: etcd's data or a primary lost."""
+"""Promote the most advanced node when Patroni cannot choose, after losing etcd or a primary."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ fi"""
 
 @dataclass(frozen=True, order=True)
 class Position:
-    """How far a node has replayed; a later timeline has all that the earlier acknowledged."""
+    """How far a node has replayed; a later timeline has every commit acknowledged before it."""
 
     timeline: int
     lsn: int
@@ -50,7 +50,10 @@ def identifiers(cluster: Cluster) -> dict[str, str]:
 
 
 def suspend(cluster: Cluster) -> None:
-    """If there are data, have a blank etcd promote nobody; before Patroni can log in to it."""
+    """If PostgreSQL data exist, seed a blank etcd so that Patroni promotes no node.
+
+    This must run before Patroni can log in to etcd.
+    """
     client = etcd.Etcd(cluster)
     done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
     if not done and (found := identifiers(cluster)):
@@ -60,12 +63,12 @@ def suspend(cluster: Cluster) -> None:
 
 
 def suspended(cluster: Cluster) -> bool:
-    """Tell whether no primary has been chosen since."""
+    """Tell whether promotion is still suspended, with no primary chosen since `suspend`."""
     return dcs.read(cluster).complete == [NOBODY]
 
 
 def hold(cluster: Cluster) -> None:
-    """Appoint the most advanced of all nodes; CitadelleError if one cannot say how far it was."""
+    """Appoint the most advanced node; raise CitadelleError if a node's position is unknown."""
     advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
     if empty := sorted({*cluster.pg} - {*identifiers(cluster)}):
         raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
@@ -78,7 +81,7 @@ def hold(cluster: Cluster) -> None:
 
 
 def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
-    """Return where each node ends, once it has replayed all that it has."""
+    """Return each node's final position, once it has replayed all the WAL that it has."""
     patroni, found = Patroni(cluster), dict[str, Position]()
 
     def replaying(node: str) -> str:
@@ -111,7 +114,7 @@ def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Positio
 
 
 def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
-    """Record the number above which the next promotion goes (docker/overrides/promotion.py)."""
+    """Record the timeline that the next promotion must exceed (docker/overrides/promotion.py)."""
     keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
     name = f"timelines/{keys.texts.get('initialize')}"
     taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
@@ -119,7 +122,7 @@ def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
-    """Return who may be promoted and loses least; among equals, whom machines.yml prefers."""
+    """Return the promotable node that loses the least; machines.yml's priority breaks a tie."""
     if not (allowed := sorted(filter(topology.priority, found))):
         raise CitadelleError(
             "Aucun nœud promouvable ne répond : « invoke up », ou « invoke restore »."

@@ -1,9 +1,4 @@
-"""Where etcd's leader should be: with the preferred datacentre, and not in the primary's rack.
-
-``etcdN`` and ``pgN`` of one datacentre are taken for two machines of one rack. A rack that takes
-both leaders away at once costs an election of etcd, which gives the dead primary's lease its full
-length again (etcd 3.5, ``lessor.Promote``), before the standby may be promoted.
-"""
+"""Keep etcd's leader in the preferred datacentre, and out of the primary's rack."""
 
 from __future__ import annotations
 
@@ -14,14 +9,18 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe.diagnosis import better_etcd_leader
 
-# The target catches up with the log first: one election timeout (config/etcd), and two slow cores.
+# The target first catches up with the Raft log: one election timeout (config/etcd), on slow cores.
 TRANSFER_SECONDS = 10.0
 
 
 def keep_apart(cluster: Cluster, steps: Steps) -> None:
-    """Move etcd's leadership where it should be, if it is not.
+    """Move etcd's leader to the preferred datacentre and out of the primary's rack, if needed.
 
-    A failure is told and stops no command: nothing that runs depends on the place.
+    ``etcdN`` and ``pgN`` of one datacentre are assumed to share a rack. Losing both leaders at once
+    forces an etcd election, which renews the dead primary's lease in full (etcd 3.5,
+    ``lessor.Promote``) and so delays the failover.
+
+    A failure only prints a warning, because nothing that runs depends on where the leader is.
     """
     problem = ""
     with steps.step("Leader etcd hors du rack du primaire"):
@@ -42,10 +41,10 @@ def _keep_apart(cluster: Cluster) -> None:
 
 
 def lead(cluster: Cluster, target: str) -> None:
-    """Give the leadership to a member, unless it has it.
+    """Transfer etcd's leadership to a member, unless it is already the leader.
 
     Raises:
-        CitadelleError: when there is no leader to take it from, or the member does not take it.
+        CitadelleError: if etcd has no leader, or the member does not become the leader.
     """
     etcd = Etcd(cluster)
     leader = next((m.name for m in etcd.members() if m.leader), None)

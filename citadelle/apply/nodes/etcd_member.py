@@ -1,9 +1,9 @@
-"""etcd's members: one taken into the quorum, for the first time or without its data; one let go.
+"""Manage etcd's members: add or replace one, remove one, and move the leadership.
 
-A member without data that starts with ``initial-cluster-state: new`` is refused by the others
-(« has already been bootstrapped »): the quorum must forget it, expect a new one at the same
-address, and the member must start once with ``existing`` (etcd operations guide, « Replace a
-failed member »). The quorum's authentication comes back to it with the data.
+The other members refuse a member without data that starts with ``initial-cluster-state: new`` («
+has already been bootstrapped »). The quorum must remove it and add a new one at the same address,
+and the member must start once with ``existing`` (etcd operations guide, « Replace a failed member
+»). It receives the authentication settings again with the data.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from citadelle.model.topology.roles import UID, Role
 # without WAL starts as a new one, whatever else it left there (server/etcdserver/bootstrap.go).
 DATA = "etcd"
 WAL = f"{DATA}/member/wal"
-# A snapshot of a few Mio over a local network.
+# Enough to transfer a snapshot of a few MiB over a local network.
 MEMBER_SECONDS = 60
 LOGIN_SECONDS = 30
 LEADER_SECONDS = 10
@@ -40,7 +40,7 @@ sed -i -e "s/^initial-cluster-state: .*/initial-cluster-state: $1/" \\
 
 
 def root(cluster: Cluster, through: Sequence[str]) -> Etcd:
-    """Return etcd's root, asking these members; a login takes etcd a while on a busy machine."""
+    """Return a client logged in as root through these members; retry, as a busy etcd is slow."""
     client, password = Etcd(cluster, through), cluster.settings.etcd_root_password.reveal()
 
     def refused() -> str | None:
@@ -55,7 +55,7 @@ def root(cluster: Cluster, through: Sequence[str]) -> Etcd:
 
 
 def has_data(cluster: Cluster, node: str) -> bool:
-    """Tell whether a member would start as itself."""
+    """Tell whether a member has its WAL, and so would start with its existing identity."""
     return bool(volumes.content(cluster, node, WAL, UID[Role.ETCD]))
 
 
@@ -65,16 +65,16 @@ def wipe(cluster: Cluster, node: str) -> None:
 
 
 def replace(cluster: Cluster, node: str, client: Etcd) -> None:
-    """Wipe a member and have the quorum, through its root, take it in anew.
+    """Wipe a member and add it to the quorum again; ``client`` is logged in as root.
 
-    First as a learner, which has no vote: a member that does not come up cannot cost the
-    majority (etcd documentation, « Learner »). Done again from the start when interrupted.
+    It joins as a learner, which has no vote, so a member that fails to start cannot cost the
+    majority (etcd documentation, « Learner »). An interrupted replacement starts over.
     """
     topology, container = cluster.topology, cluster.topology.container(node)
-    # Stopped by hand: one that restarts in a loop would come back between two steps.
+    # Stop it explicitly: a container in a restart loop would come back between two steps.
     engine.containers.stop(container, grace=STOP_SECONDS)
     _let_go(client, topology, node)
-    # Once the quorum has let it go: until then its data may still be needed.
+    # Wipe only after the quorum has removed the member: until then its data may be needed.
     wipe(cluster, node)
     body = {"peerURLs": [peer_url(topology, node)], "isLearner": True}
     own = _agreed(client, node, "/cluster/member/add", body)["member"]["ID"]
@@ -83,7 +83,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
         known for known in topology.etcd if known == node or peer_url(topology, known) in there
     ]
     start_as(cluster, node, "existing", present)
-    # Its network first: a lost site's was stopped with the rest.
+    # Start the pause container first: on a lost site, it was stopped with the rest.
     engine.containers.start(namespace.holder(topology, node), container)
     wait_until(
         lambda: _unpromoted(client, own),
@@ -95,7 +95,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
 
 
 def lead_within(cluster: Cluster) -> None:
-    """Hand the leadership to a member that is described, if another one has it."""
+    """Transfer the leadership to a member of machines.yml, if the leader is no longer listed."""
     client, candidate = root(cluster, cluster.etcd), cluster.etcd[0]
     number = client.call("/maintenance/status", {})["leader"]
     leader = next(member["name"] for member in members(client) if member["ID"] == number)
@@ -109,7 +109,7 @@ def lead_within(cluster: Cluster) -> None:
 
 
 def leave(cluster: Cluster, node: str) -> None:
-    """Have the quorum go on without a member that does not lead."""
+    """Remove from the quorum a member that is not the leader."""
     _let_go(root(cluster, cluster.etcd), cluster.topology, node)
 
 
@@ -121,11 +121,11 @@ def _let_go(client: Etcd, topology: Topology, node: str) -> None:
 
 
 def _agreed(client: Etcd, node: str, path: str, body: dict[str, object]) -> dict[str, Any]:
-    """Add or remove a member, once one of the other voters admits it, and return its answer.
+    """Add or remove a member, retrying until another voter accepts, and return etcd's answer.
 
     A voter refuses until it has been connected to the others for five seconds (etcd's
-    strict-reconfig-check; HealthInterval in server/etcdserver/server.go). Each is asked in turn:
-    after a late dial timeout, one takes a working peer for inactive for good (etcd issue 14523).
+    strict-reconfig-check; HealthInterval in server/etcdserver/server.go). Voters are asked in turn:
+    after a late dial timeout, one may consider a working peer inactive for good (etcd issue 14523).
     """
     answers: list[dict[str, Any]] = []
     names = (member.get("name") for member in members(client) if not member.get("isLearner"))
@@ -150,17 +150,17 @@ def members(client: Etcd) -> list[dict[str, Any]]:
 
 
 def urls(client: Etcd) -> set[str]:
-    """Return the addresses of all members, for their peers."""
+    """Return the peer URLs of all members."""
     return {url for member in members(client) for url in member["peerURLs"]}
 
 
 def peer_url(topology: Topology, node: str) -> str:
-    """Return a member's address for its peers, as its configuration spells it."""
+    """Return a member's peer URL, spelled as in its configuration."""
     return f"https://{node}:{topology.settings.etcd_peer_port}"
 
 
 def _unpromoted(client: Etcd, member: str) -> str | None:
-    """Give the vote to a learner; return etcd's words as long as it is not in sync."""
+    """Try to promote a learner to a voter; return etcd's error as long as it is not in sync."""
     try:
         client.call("/cluster/member/promote", {"ID": member})
     except EtcdError as error:
@@ -169,6 +169,6 @@ def _unpromoted(client: Etcd, member: str) -> str | None:
 
 
 def start_as(cluster: Cluster, node: str, word: str, present: Sequence[str]) -> None:
-    """Say in a member's configuration whether its cluster is ``new``, and who is there."""
+    """Write ``initial-cluster-state`` and ``initial-cluster`` in a member's configuration."""
     peers = ",".join(f"{name}={peer_url(cluster.topology, name)}" for name in present)
     volumes.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)

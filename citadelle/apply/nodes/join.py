@@ -1,7 +1,7 @@
-"""Nodes that join a cluster that serves: the others go on.
+"""Add nodes to a running cluster, while the existing nodes keep serving.
 
-What a new node changes for the older ones is the next plan's: pg_hba.conf and the pods' packet
-filters are reloaded, the load balancers replaced one after another.
+The next plan handles what a new node changes for the existing ones: pg_hba.conf and the pods'
+packet filters are reloaded, and the load balancers are replaced one after another.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from citadelle.observe.snapshot import NO_STANDBY
 
 
 def joining(cluster: Cluster) -> tuple[str, ...]:
-    """Return the nodes without a container, when the others need not stop for them.
+    """Return the nodes that have no container yet, if they can join without stopping the others.
 
-    Else the ordinary start does it all.
+    Otherwise return nothing: `bootstrap.up` then starts everything.
     """
     topology, words = cluster.topology, containers.health(cluster)
     new = tuple(node for node in topology.nodes if words[topology.services(node)[0]] == "absent")
-    # With a first backup1 or watch1, the nodes that stay get agents, or who measures them.
+    # A first backup1 or watch1 adds backup agents or metrics exporters to the existing nodes.
     beside = any(
         words[c.name] == "absent" and c.node not in new
         for c in topology.containers
@@ -46,7 +46,7 @@ def joining(cluster: Cluster) -> tuple[str, ...]:
     try:
         seen = status.health(without(cluster, new)).require(cured, complete=False)
         if seen.leader in new:
-            # Its lease outlives it: for a few seconds all seems well.
+            # Its lease outlives it, so the cluster looks healthy for a few seconds.
             raise CitadelleError(f"{seen.leader}, le primaire, vient de disparaître.")
     except CitadelleError as error:
         preflight.refuse_new_members(cluster, f"\n{error}")
@@ -55,14 +55,14 @@ def joining(cluster: Cluster) -> tuple[str, ...]:
 
 
 def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
-    """Bring up what is new; pooled clients see no error.
+    """Start the new nodes, without an error for pooled clients.
 
     Raises:
-        CitadelleError: naming what did not come; what has been brought up stays.
+        CitadelleError: naming what did not start; what has started keeps running.
     """
     if replaced := _replaces_lost(cluster, new):
         console.print(f"{replaced} renaît sur d'autres machines ; ensuite : « invoke switchover ».")
-        # At once: interrupted, this is taken up again as any other start.
+        # Forget the takeover now, so that an interrupted run resumes like any other start.
         dr_state.forget(cluster.home)
     else:
         dr_state.refuse(cluster.home, "Ajouter un nœud")
@@ -80,7 +80,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
             try:
                 etcd_member.replace(cluster, node, etcd_member.root(cluster, before.etcd))
             except BaseException:
-                # With a container it would no longer count as joining: the next `up` begins anew.
+                # A node with a container no longer counts as joining: remove it, so `up` retries.
                 with suppress(CitadelleError):
                     etcd_member.leave(before, node)
                 with suppress(CitadelleError):
@@ -92,7 +92,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
             bootstrap.start_alone(cluster, cluster.topology.services(node))
     backups.open_repository(cluster, steps)
     if by_kind["pg"]:
-        # Last: it may take hours, and goes on without this command.
+        # Wait for the clone last: it may take hours, and goes on without this command.
         with steps.step(f"{', '.join(by_kind['pg'])} : copie des données") as tell:
             readiness.wait_replicas(cluster, tell)
     with steps.step("Santé de tous les conteneurs"):
@@ -100,7 +100,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
 
 
 def _replaces_lost(cluster: Cluster, new: Sequence[str]) -> str | None:
-    """Return the datacentre whose takeover is over, when all that was lost with it is new."""
+    """Return the lost datacentre, if its takeover is finished and all its nodes are new."""
     known = dr_state.load(cluster.home)
     if known is None or not known.finished:
         return None
@@ -132,7 +132,7 @@ def without(cluster: Cluster, names: Sequence[str]) -> Cluster:
 
 def having(cluster: Cluster, nodes: tuple[Node, ...]) -> Cluster:
     """Return the cluster as if these nodes were described, and no others."""
-    places = dataclasses.replace(cluster.topology.inventory, nodes=nodes)
+    inventory = dataclasses.replace(cluster.topology.inventory, nodes=nodes)
     return dataclasses.replace(
-        cluster, topology=dataclasses.replace(cluster.topology, inventory=places)
+        cluster, topology=dataclasses.replace(cluster.topology, inventory=inventory)
     )

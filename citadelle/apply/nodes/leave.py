@@ -1,4 +1,4 @@
-"""A node that leaves a cluster that serves, with its data: the others go on."""
+"""Remove a node and its data from a running cluster, while the other nodes keep serving."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from citadelle.model.topology.inventory import NODE, Node, kind_of
 from citadelle.model.topology.machine import Machine
 from citadelle.observe.operations import dr_state, upgrade_state
 
-# Patroni forgets a member that is gone with its lease.
+# Patroni forgets a removed member when its lease expires.
 FORGOTTEN_SECONDS = 60
-# Who is copied from a node, or reads its changes.
+# The replicas and the logical replication slots that a node feeds.
 FOLLOWERS = """
 SELECT application_name FROM pg_stat_replication
 UNION ALL SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical';
@@ -33,10 +33,10 @@ UNION ALL SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'
 
 
 def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
-    """Take a node out that machines.yml no longer has, once nothing leans on it.
+    """Remove a node that machines.yml no longer lists, provided that nothing depends on it.
 
     Raises:
-        CitadelleError: before anything is touched, with each reason to keep it.
+        CitadelleError: before anything is touched, with each reason to keep the node.
     """
     dr_state.refuse(cluster.home, f"Retirer {node}")
     steps, whole = Steps(), _with(cluster, node)
@@ -47,28 +47,28 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
         if reasons := list(_reasons(whole, node)):
             raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
     confirm()
-    tell = partial(
+    apply_changes = partial(
         executor.run, OperationContext(cluster, steps), Scope(balancers_first=True), strays=True
     )
     if kind_of(node) == "etcd":
-        # First: a member that is restarted could leave the leadership to this one.
+        # Leave the quorum first: a member that restarts could hand the leadership to this one.
         with steps.step(f"{node} : sortie du quorum"):
             etcd_member.leave(cluster, node)
     else:
-        tell()
+        apply_changes()
     with steps.step(f"{node} : arrêt, conteneurs et données supprimés"):
         _delete(whole, node)
     if kind_of(node) == "pg":
         with steps.step(f"{node} oublié de Patroni"):
             wait_until(lambda: _listed(cluster, node), f"{node} oublié", FORGOTTEN_SECONDS)
-    # Two members of etcd leave one after the other: the others are told once.
+    # When two etcd members leave in turn, the other nodes are updated once, after the last.
     if kind_of(node) == "etcd" and not preflight.strays(cluster):
-        tell()
+        apply_changes()
     return steps
 
 
 def _reasons(whole: Cluster, node: str) -> Iterator[str]:
-    """Yield, in French, what leans on a node."""
+    """Yield, in French, the reasons not to remove a node."""
     names = whole.topology.services(node)
     there = containers.inspected(whole).keys()
     if (
@@ -92,7 +92,10 @@ def _counted(whole: Cluster, node: str) -> bool:
 
 
 def _leaning(whole: Cluster, node: str) -> Iterator[str]:
-    """Yield it of a PostgreSQL; that another can be synchronous, machines.yml has shown."""
+    """Yield what depends on a PostgreSQL node.
+
+    The validation of machines.yml has already shown that another node can be synchronous.
+    """
     if Patroni(whole).leader() == node:
         yield "est le primaire : « invoke switchover » d'abord"
     elif followers := postgres.run_sql(whole.topology, node, FOLLOWERS).split():
@@ -100,22 +103,22 @@ def _leaning(whole: Cluster, node: str) -> Iterator[str]:
 
 
 def _delete(whole: Cluster, node: str) -> None:
-    """Stop a node as at a shutdown, its network last, then remove its containers and volumes.
+    """Stop a node cleanly, its pause container last, then remove its containers and volumes.
 
-    Those too that it had beside others.
+    This includes the sidecars that other nodes only had because of it.
     """
     present, left = containers.inspected(whole).keys(), without(whole, [node]).topology
     for name in reversed(whole.topology.container_names):
         if name in present and name not in left.container_names:
             container = whole.topology.container(name)
-            # What holds a network open has nothing to save, and would not hear SIGTERM.
+            # A pause container has nothing to save, and ignores SIGTERM.
             if name not in whole.topology.pause_containers:
                 engine.containers.stop(container, grace=bootstrap.STOP_SECONDS)
             engine.containers.remove(container)
     kept = delivery.volumes(left)
     gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
     for machine in whole.topology.machines:
-        # Also those of the disks that its line described, and its former copies.
+        # Include the volumes on the node's dedicated disks, and the copies that moves left behind.
         own = {v for v in disk_volumes.store(whole, machine).places() if v.endswith(f"-{node}")}
         disk_volumes.delete(whole, machine, gone | own)
 
@@ -125,18 +128,18 @@ def _listed(cluster: Cluster, node: str) -> str | None:
 
 
 def _with(cluster: Cluster, name: str) -> Cluster:
-    """Return the cluster as if this node were still described, where its containers are."""
-    places = cluster.topology.inventory
+    """Return the cluster as if machines.yml still listed this node, on its present machine."""
+    inventory = cluster.topology.inventory
     if not NODE.fullmatch(name):
         raise CitadelleError(f"« {name} » n'est pas un nom de nœud (pg4, haproxy3…).")
     if name in cluster.topology.nodes:
-        line = places.node(name).line
+        line = inventory.node(name).line
         raise CitadelleError(
             f"{name} est décrit : retirez d'abord la ligne {line} de machines.yml."
         )
-    machine = _found(cluster, name) if cluster.topology.several else places.machines[0]
-    gone = Node(name, 0, machine.name, places.datacenters[0], "")
-    return having(cluster, (*places.nodes, gone))
+    machine = _found(cluster, name) if cluster.topology.several else inventory.machines[0]
+    gone = Node(name, 0, machine.name, inventory.datacenters[0], "")
+    return having(cluster, (*inventory.nodes, gone))
 
 
 def _found(cluster: Cluster, node: str) -> Machine:

@@ -1,9 +1,9 @@
-"""How one node is restarted or replaced without an error for pooled clients, by kind.
+"""Restart or replace one node, according to its kind, without an error for pooled clients.
 
-Why PAUSE for a load balancer, and for readers when a replica leaves: PgBouncer's connections
-run through them. A drain would not do: new connections still go to both load balancers by
-turns, and one that fails while its pool is empty is an error for the client that waits for it
-("server login has been failing"). Held clients notice nothing, and a restart takes a second.
+PgBouncer is paused while a load balancer restarts, and its read-only pools while a replica leaves,
+because its connections run through them. Draining is not enough: new connections still alternate
+between the load balancers, and one that fails while its pool is empty gives the waiting client an
+error ("server login has been failing"). Paused clients only wait for about a second.
 """
 
 from __future__ import annotations
@@ -37,17 +37,16 @@ from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 
-# After `--drain`, connections idle for so many seconds are closed, while there are any: an
-# application's pool sees that its idle connection is closed and opens another one, without an
-# error. A client that sends its next request just then sees one, so the stages stay far below
-# what applications breathe between two transactions: at 20 ms, clients with a pause of 20 ms
-# were closed just as they spoke.
+# After `--drain`, connections that have been idle for this long are closed, stage by stage. An
+# application's pool notices a closed idle connection and opens another, without an error. A client
+# that sends a request at that instant does get an error, so each stage stays far from usual think
+# times: with a 20 ms stage, clients that paused for 20 ms were closed just as they sent.
 IDLE_SECONDS = (0.5, 0.005, 0.001)
-# A replica that has just restarted catches up before HAProxy counts it in, in seconds.
+# How long a restarted replica may take to catch up before HAProxy sends reads to it.
 READER_SECONDS = 120.0
-# A replica replays what it missed; what pooled clients may wait for a primary that restarts.
+# How long a node may take to catch up, and how long pooled clients wait for a primary's restart.
 BACK_SECONDS, RESTART_SECONDS = 240, 30
-# A primary and its only replica.
+# The number of PostgreSQL nodes in a cluster with a single replica.
 ONE_READER = 2
 # PgBouncer looks at idle clients three times per second (full_maint_period in its janitor.c).
 IDLE_STAGE_SECONDS = 3.0
@@ -55,7 +54,7 @@ IDLE_STAGE_SECONDS = 3.0
 
 @dataclass
 class OperationContext:
-    """What every step works on; ``notes`` are what clients may have noticed, in French."""
+    """The cluster and options of an operation; ``notes`` lists effects on clients, in French."""
 
     cluster: Cluster
     steps: Steps = field(default_factory=Steps)
@@ -64,12 +63,12 @@ class OperationContext:
     notes: list[str] = field(default_factory=list)
 
     def note(self, held: Pause) -> None:
-        """Keep what clients may have noticed of a pause."""
+        """Record a pause's problem, if clients may have noticed one."""
         if problem := held.problem():
             self.notes.append(problem)
 
     def show(self) -> None:
-        """Print the total and what clients may have noticed."""
+        """Print the total duration and the notes."""
         total = sum(seconds for _, seconds in self.steps.durations)
         console.print(f"Tous les nœuds demandés sont passés, en {total:.0f} s.")
         for note in self.notes:
@@ -82,7 +81,7 @@ class OperationContext:
 
 
 def restart(roll: OperationContext, action: Action) -> None:
-    """Restart or replace containers of one node; they may still be coming back on return."""
+    """Restart or replace containers of one node; they may still be starting when this returns."""
     topology, node = roll.cluster.topology, action.target
     if not serving(topology, node) & {*action.containers}:
         with roll.steps.step(f"{', '.join(action.containers)} : redémarrage"):
@@ -94,7 +93,8 @@ def restart(roll: OperationContext, action: Action) -> None:
     elif node in topology.pgbouncer:
         _pooler(roll, action)
     else:
-        # A member that stops hands its leadership over by itself; archives wait for the repository.
+        # An etcd member hands over its leadership as it stops; WAL archiving waits for the
+        # repository.
         with roll.steps.step(f"{node} : redémarrage") as tell:
             _renew(roll, action, topology.services(node), tell)
 
@@ -105,9 +105,9 @@ def _renew(
     names: Sequence[str],
     tell: Callable[[str], None] | None = None,
 ) -> None:
-    """Have these run as they are defined now, and the action's among them as new processes.
+    """Bring these containers to their current definition, and restart those of the action.
 
-    With ``tell``, the node's volumes move to their disks meanwhile.
+    With ``report``, the node's volumes are also moved to their disks. A STOP action only stops.
     """
     if action.kind is Kind.STOP:
         bootstrap.stop_in_order(roll.cluster, names)
@@ -126,7 +126,7 @@ def _renew(
             _stop_joined(roll.cluster, names)
         bootstrap.start_alone(roll.cluster, names)
         after = started()
-    # Restarting a holder would take the network from those that live in it.
+    # Restarting a pause container would cut the network of the containers that share it.
     wanted = {*action.containers} - {*topology.pause_containers}
     rows = zip(names, containers, before, after, strict=True)
     if left := [container for name, container, was, now in rows if name in wanted and was == now]:
@@ -134,7 +134,7 @@ def _renew(
 
 
 def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
-    """Stop those that exist and live in a holder's network: Compose on Docker kills it first.
+    """Stop the containers that share a pause container's network, which Compose kills first.
 
     Without a network, etcd's leader cannot hand over, and the primary may demote itself during the
     election.
@@ -172,7 +172,7 @@ def primary(roll: OperationContext, node: str) -> None:
 
 
 def _pod(roll: OperationContext, action: Action) -> None:
-    """A replica's pod, without readers behind it."""
+    """Restart a replica's pod, after moving the reads away from it."""
     topology, steps, node = roll.cluster.topology, roll.steps, action.target
     network, database, gateway, *beside = topology.services(node)
     transactions.await_overflowed(roll.cluster, node, roll.patience)
@@ -180,18 +180,18 @@ def _pod(roll: OperationContext, action: Action) -> None:
     try:
         with steps.step(f"{node} : PostgreSQL") as tell:
             _renew(roll, action, (network, database, *beside), tell)
-        # Last: the load balancers only come back to a replica that has restarted already.
+        # The gateway comes last, so that the load balancers only return to a restarted replica.
         with steps.step(f"{node} : passerelle"):
             bootstrap.start_alone(roll.cluster, (network, gateway))
     except BaseException:
-        # The engine revives no gateway that was stopped: a new primary would be out of reach.
+        # The engine never restarts a stopped gateway: if promoted, this node would be unreachable.
         with suppress(CitadelleError):
             bootstrap.start_alone(roll.cluster, topology.services(node))
         raise
 
 
 def retire_replica(roll: OperationContext, node: str) -> None:
-    """Have a replica ready to stop: little to write, no readers, its gateway stopped."""
+    """Prepare a replica to stop: run a checkpoint, move the reads away, and stop its gateway."""
     topology = roll.cluster.topology
     with roll.steps.step(f"{node} : point de contrôle"):
         data_volumes.ensure_unarchived(roll.cluster, node)
@@ -221,14 +221,14 @@ def _wait_other_reader(roll: OperationContext, node: str) -> None:
 
 
 def _leave_reads(roll: OperationContext, node: str, gateway: str) -> None:
-    """Stop the gateway, and hold readers until both load balancers have noticed."""
+    """Stop the gateway, and pause the read-only pools until every load balancer has noticed."""
     balancers, wait = Routing(roll.cluster), Wait(roll.patience)
     try:
         with (
             pause.paused(roll.cluster, roll.steps, lambda d: d.read_only, wait=wait) as held,
             roll.steps.step(f"{node} : plus de lectures"),
         ):
-            # The wait may have been long.
+            # The wait for transactions may have been long enough for a failover.
             if Patroni(roll.cluster).leader() == node:
                 raise CitadelleError(f"{node} vient de devenir le primaire.")
             engine.containers.stop(gateway)
@@ -247,7 +247,7 @@ def _leave_reads(roll: OperationContext, node: str, gateway: str) -> None:
 
 
 def _balancer(roll: OperationContext, action: Action) -> None:
-    """A load balancer, between two transactions of every client."""
+    """Restart a load balancer while every pooled client is paused between two transactions."""
     balancers, node = Routing(roll.cluster), action.target
     leader = Patroni(roll.cluster).leader() or ""
     if wrong := haproxy.unsettled(balancers.routes(), leader):
@@ -265,7 +265,7 @@ def _balancer(roll: OperationContext, action: Action) -> None:
 
 
 def _wait_settled(roll: OperationContext, balancers: Routing, leader: str, held: Pause) -> None:
-    """Hold clients until it is right, or as long as they may be held: then it is noted."""
+    """Keep clients paused until HAProxy routes correctly; add a note if the pause ends first."""
     try:
         wait_until(
             lambda: haproxy.unsettled(balancers.routes(), leader),
@@ -278,17 +278,17 @@ def _wait_settled(roll: OperationContext, balancers: Routing, leader: str, held:
 
 
 def _pooler(roll: OperationContext, action: Action) -> None:
-    """A pooler, once its clients have left for the other one.
+    """Restart a pooler once its clients have moved to another one.
 
-    PostgreSQL's protocol has no way to send a client elsewhere: `max_lifetime` of an
-    application's pool below the drain makes it leave by itself. Who does not is closed while
-    idle; who never is, between two transactions.
+    PostgreSQL's protocol cannot redirect a client. An application's pool leaves by itself if its
+    `max_lifetime` is shorter than the drain. Other clients are disconnected while idle, and those
+    that are never idle, between two transactions.
     """
     topology, node = roll.cluster.topology, action.target
     with ExitStack() as stack:
         with roll.steps.step(f"{node} : départ des clients"):
-            # All before SHUTDOWN, which closes the port to new connections. An open console
-            # keeps the process alive until it is restarted.
+            # Open every console before SHUTDOWN, which closes the port to new connections. An open
+            # console keeps the process alive until it is restarted.
             console = stack.enter_context(pgbouncer.opened(roll.cluster, node))
             waiting = [
                 Order(
@@ -357,7 +357,7 @@ def _last_wait(roll: OperationContext) -> float:
 
 
 def _cut(roll: OperationContext, node: str, left: int, waiting: list[Order]) -> None:
-    """Let transactions end before connections are closed; say what clients will see."""
+    """Let transactions end before the connections are closed, and note what clients will see."""
     late = pgbouncer.give(waiting, _last_wait(roll))
     how = "peut-être dans une transaction" if late else "entre deux transactions"
     roll.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

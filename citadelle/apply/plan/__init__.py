@@ -1,0 +1,1 @@
+"""Compare the desired state with the observed state, and compute the actions to apply."""

@@ -1,4 +1,4 @@
-"""What a plan is made of: data, which `plan.py` writes and `executor.py` carries out."""
+"""The actions of a plan: plain data that `diff.py` produces and `executor.py` carries out."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any
 
 
 class Kind(StrEnum):
-    """What is done; the values are those of `invoke plan --json`."""
+    """The kind of an action; the values appear in `invoke plan --json`."""
 
     BUILD = "build"
-    # Every changed container at once: old and new ones could not work together.
+    # Replace every changed container at once, because old and new ones are incompatible.
     REPLACE_ALL = "replace_all"
     START = "start"
     ADD = "add"
@@ -23,9 +23,9 @@ class Kind(StrEnum):
     RESTART = "restart"
     REPLACE = "replace"
     SWITCHOVER = "switchover"
-    # In place: a parameter that the standbys must match can only go down on the primary first.
+    # Restart in place: a parameter that standbys must match has to be lowered on the primary first.
     RESTART_PRIMARY = "restart_primary"
-    # For a machine's maintenance: a remote standby may be synchronous; a node stops; starts again.
+    # For a machine's maintenance: let a remote standby be synchronous, stop a node, start it again.
     SYNCHRONOUS = "synchronous"
     STOP = "stop"
     RESUME = "resume"
@@ -33,7 +33,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True)
 class Change:
-    """One value, before and after; never a secret's."""
+    """A value before and after a change; it never holds a secret."""
 
     name: str
     old: str
@@ -45,9 +45,9 @@ class Change:
 
 @dataclass(frozen=True)
 class Action:
-    """One step; ``reason`` and ``effect`` (on clients) are French.
+    """One step of a plan; ``reason`` and ``effect`` (on clients) are in French.
 
-    ``outage`` says that applications lose the service, and not only a connection.
+    ``outage`` means that applications lose the service, and not just a connection.
     """
 
     kind: Kind

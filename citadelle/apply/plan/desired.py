@@ -1,4 +1,4 @@
-"""What .env, machines.yml, the certificates and this version of the project ask for."""
+"""Compute the desired state from .env, machines.yml, the certificates and this release."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ PARAMETER = re.compile(r"^([\w.]+) *= *(?:'(.*)'|(\S+))$", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Desired:
-    """By container: the SHA-256 of each file, of what it reads at its start, of its definition."""
+    """The desired state: by container, digests of its files, startup files and definition."""
 
     topology: Topology
     files: Mapping[str, Mapping[str, str]]
     startup: Mapping[str, str]
     definitions: Mapping[str, str]
-    # build/compose.env.
+    # The content of build/compose.env.
     environment: Mapping[str, str]
     # Patroni's configuration in etcd, and the parameters of postgresql.base.conf.
     shared: Mapping[str, Any]
@@ -35,12 +35,12 @@ class Desired:
     causes: Mapping[str, tuple[Change, ...]] = field(default_factory=dict)
 
     def of(self, container: str) -> tuple[object, object]:
-        """Return all that a container is given, to compare."""
+        """Return the digests of a container's files and definition, for comparison."""
         return self.files.get(container), self.definitions.get(container)
 
 
 def of(cluster: Cluster, edition: str | None = None) -> Desired:
-    """Return it, with the images of an edition; nothing is asked of the cluster."""
+    """Return the desired state with the images of an edition, without querying the cluster."""
     topology = cluster.topology
     contents = {c: delivery.files(cluster, c) for c in topology.consumers}
     startup = {c.name: delivery.startup_digest(c.role, found) for c, found in contents.items()}

@@ -1,4 +1,4 @@
-"""The actions that bring what runs to what is described, each by the gentlest way. Pure."""
+"""Compute the least disruptive actions that turn the observed state into the desired. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.topology.roles import Container, Role
 
-# What may differ between two `build/compose.env` while old and new nodes work together.
+# The variables of build/compose.env that may differ between nodes during a rolling change.
 ROLLING = (
     *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
     *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
@@ -24,9 +24,9 @@ OUTAGE = "coupure du service, pour tous les clients"
 
 
 def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[Action]:
-    """Return the actions in their order; none when the cluster is what is described.
+    """Return the actions in order; the list is empty when the cluster is as described.
 
-    After a start, or a replacement of everything, what is left is planned again.
+    After a start or a replacement of everything, the executor plans the rest again.
     """
     build = [*_build(observed)]
     if everything := _replace_all(desired, observed):
@@ -36,10 +36,10 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
         return [*build, *start]
     sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=observed.declarations)
     accounts = [sql] if observed.accounts else []
-    # The schema may need what only the new image has.
+    # SQL comes after the restarts if the image changes: the schema may need the new image.
     late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)
     reloaded = [*reloads(desired, observed)]
-    # The alert on certificates learns their new ends once every listener has them.
+    # The expiry alert gets the new dates only once every listener has its new certificate.
     watch = [action for action in reloaded if action.target in desired.topology.watch]
     return [
         *build,
@@ -61,7 +61,7 @@ def _build(observed: Observed) -> Iterator[Action]:
 
 
 def _replace_all(desired: Desired, observed: Observed) -> Action | None:
-    """Return it when running containers must change, and cannot one after the other."""
+    """Return a REPLACE_ALL action if running containers must change and cannot do so in turn."""
     running = [name for name, one in observed.containers.items() if one.started]
     if not running:
         return None
@@ -90,7 +90,8 @@ def _cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
     before = observed.environment
     for name, wanted in sorted(desired.environment.items()) if before else ():
         old = before.get(name)
-        # Not remembered by an earlier version, or by this workstation; or a new role's account.
+        # A value is absent if an earlier release or this workstation did not record it, or if it is
+        # a new role's account.
         if old == wanted or name in ROLLING or (old is None and name != "GENERATION"):
             continue
         if not name.startswith(compose.AUTHORITY):
@@ -118,7 +119,7 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
 
 
 def unhealthy(observed: Observed) -> list[str]:
-    """Return the cluster's problems, but those that the plan's own actions cure."""
+    """Return the cluster's problems, except those that the plan's own actions will fix."""
     health = observed.health
     # A new password of the application is refused until PostgreSQL has it.
     logins = [f"{p} : {why}" for p, why in health.refusals.items() if p not in health.closed]
@@ -127,7 +128,7 @@ def unhealthy(observed: Observed) -> list[str]:
 
 
 def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
-    """Yield those that nodes gain or lose, as a copy of the backups that .env turns on or off."""
+    """Yield the containers to add to or remove from a node, such as an optional backup mirror."""
     topology = desired.topology
     for name in observed.containers:
         if name not in topology.container_names and name.partition("-")[0] in topology.nodes:
@@ -139,7 +140,7 @@ def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
 
 
 def _undelivered(desired: Desired, observed: Observed, reader: str) -> set[str]:
-    """Return the files that a volume lacks, has otherwise, or has too many."""
+    """Return the files that are missing, different or superfluous in a consumer's volume."""
     there = {path: one.sha256 for path, one in observed.files.get(reader, {}).items()}
     return {path for path, _ in there.items() ^ desired.files[reader].items()}
 
@@ -170,15 +171,15 @@ def _differences(wanted: Mapping[str, Any], found: object) -> Iterator[Change]:
 
 
 def reloads(desired: Desired, observed: Observed, *, replacing: bool = True) -> Iterator[Action]:
-    """Yield the containers that run with older files than they should, and can reload them.
+    """Yield a reload for each container that runs with outdated files that it can reload.
 
-    ``replacing`` says that those that are outdated will be replaced next.
+    ``replacing`` means that the outdated containers will be replaced next.
     """
     outdated = rollout.outdated(desired, observed) if replacing else {}
     for container in desired.topology.containers:
         paths = _unloaded(desired, observed, container)
         if container.name in outdated:
-            # Its successor reads them; who may enter cannot wait for that.
+            # Its replacement will read the certificates, but access rules cannot wait for that.
             rules = container.role is not Role.WATCH
             paths = [path for path in paths if rules and not reloadable.is_leaf(path)]
         if paths:
@@ -190,7 +191,7 @@ def reloads(desired: Desired, observed: Observed, *, replacing: bool = True) -> 
 
 
 def _unloaded(desired: Desired, observed: Observed, container: Container) -> list[str]:
-    """Return the files that a reload would bring; certificates read at each use are checked too."""
+    """Return the files to reload, including certificates read at each use, to verify them."""
     name, instance = container.name, observed.containers.get(container.name)
     if instance is None or instance.started is None:
         return []

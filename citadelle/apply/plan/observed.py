@@ -1,4 +1,4 @@
-"""What runs, and what each process has loaded: one parallel look, which changes nothing."""
+"""Observe, in parallel and read-only, what runs and which configuration each process has loaded."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from citadelle.observe.snapshot import Status
 
 Found = TypeVar("Found")
 
-# A frozen PostgreSQL is told by the cluster's health.
+# Give up quickly on a frozen PostgreSQL: the cluster's health reports it.
 ANSWER_SECONDS = 10
-# Where the superuser's role has a value of its own, others have that of the file.
+# If the superuser's role overrides a parameter, report the file's value, which other roles get.
 PARAMETERS = f"""
 WITH file AS (SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings)
 SELECT json_build_object(
@@ -62,19 +62,19 @@ class Server:
 
 @dataclass(frozen=True)
 class Instance:
-    """One container: its labels, and since when it runs (None: it does not)."""
+    """A container's labels, image and start time (None if it is not running)."""
 
     startup: str
     definition: str
     image: str
     started: float | None
-    # In the network of a holder that was replaced since.
+    # The container is in the network namespace of a pause container that was replaced since.
     detached: bool = False
 
 
 @dataclass(frozen=True)
 class Observed:
-    """What does not answer is absent."""
+    """The observed state of a cluster; components that do not answer are left out."""
 
     health: Status
     containers: Mapping[str, Instance] = field(default_factory=dict)
@@ -86,16 +86,16 @@ class Observed:
     declarations: tuple[Change, ...] = ()
     # Declared databases and slots that have vanished, in French.
     lost: tuple[str, ...] = ()
-    # Why its data would not start with the wanted settings.
+    # Why PostgreSQL would not start on its data with the desired settings.
     unstartable: tuple[str, ...] = ()
     record: Record | None = None
-    # What all nodes were last given to agree on (build/compose.env), and
-    # those of its authorities that are still trusted.
+    # The cluster-wide values last applied (build/compose.env), and the certificate authorities
+    # among them that are still trusted.
     environment: Mapping[str, str] = field(default_factory=dict)
     trusted: frozenset[str] = frozenset()
-    # A replacement of everything at once was cut short.
+    # A replacement of every container at once was interrupted.
     interrupted: bool = False
-    # The edition of the images to go by, and those of them that this machine lacks.
+    # The edition of the images to use, and the images of it that this machine lacks.
     edition: str | None = None
     missing_images: tuple[str, ...] = ()
     # The volumes that are not on the disks of machines.yml.
@@ -103,12 +103,12 @@ class Observed:
 
 
 def look(cluster: Cluster, health: Status | None = None) -> Observed:
-    """Return it; ``health`` if the caller has just seen it."""
+    """Observe the cluster; the caller passes ``health`` if it has just observed it."""
     found, silent = (health.inspected, health.silent) if health else containers.look(cluster)
     states = containers.words(cluster.topology, found, silent)
     running = [node for node in cluster.pg if states[node] in containers.RUNNING]
     with ThreadPoolExecutor(len(cluster.pg) + 6) as pool:
-        # What the engines run takes longest: it goes on while the components are asked.
+        # Commands in containers take longest, so they run while the components are queried.
         files = pool.submit(delivery.listing, cluster, found)
         servers = {node: _attempt(pool, server, cluster, node) for node in running}
         stored = pool.submit(_images, cluster, found)
@@ -121,7 +121,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
         record = _attempt(pool, applied.read, cluster) if up else None
     edition, missing = stored.result()
     known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
-    # The cluster's own memory first: this workstation's may be absent, or older.
+    # Prefer the record in etcd: this workstation's copy may be missing or older.
     environment = known.environment if known else local
     authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
     sql = (roles.result() if roles else None) or accounts.Pending()
@@ -191,7 +191,7 @@ def _instance(found: engine.Container, holder: engine.Container | None) -> Insta
 
 
 def _images(cluster: Cluster, found: containers.Found) -> tuple[str, tuple[str, ...]]:
-    """Return the latest edition, be it one that another workstation built, and what it lacks."""
+    """Return the latest image edition, even if built elsewhere, and its images missing here."""
     topology, used = cluster.topology, {one.image for one in found.values()}
     running = images.editions(used, images.name(topology, "pod", ""))
     present = images.known(f"{cluster.name}/*")

@@ -1,4 +1,4 @@
-"""PostgreSQL's parameters: which ones change on a node, and what that takes. Pure."""
+"""Find which PostgreSQL parameters change on a node, by a reload or by a restart. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from citadelle.apply.plan.actions import Change
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.observed import Server
 
-# A standby may not have less than its primary (PostgreSQL manual, 26.4.3).
+# A standby may not have a lower value than its primary (PostgreSQL manual, 26.4.3).
 MATCHED = (
     "max_connections",
     "max_prepared_transactions",
@@ -20,7 +20,7 @@ DEFAULT = "défaut"
 
 
 def reloaded(desired: Desired, server: Server) -> tuple[Change, ...]:
-    """Return those that a reload changes."""
+    """Return the parameter changes that a reload applies."""
     return tuple(
         Change(name, known.shown if known else "", desired.parameters.get(name, DEFAULT))
         for name in _rewritten(desired, server)
@@ -30,7 +30,7 @@ def reloaded(desired: Desired, server: Server) -> tuple[Change, ...]:
 
 
 def restarted(desired: Desired, server: Server) -> tuple[Change, ...]:
-    """Return those that only a restart changes."""
+    """Return the parameter changes that need a restart."""
     shared = _shared(desired)
     rewritten, found = _rewritten(desired, server), []
     for name, known in server.settings.items():
@@ -48,18 +48,18 @@ def restarted(desired: Desired, server: Server) -> tuple[Change, ...]:
 
 
 def awaited(desired: Desired, server: Server) -> list[str]:
-    """Return those of the shared configuration that Patroni has yet to reload."""
+    """Return the parameters of the dynamic configuration that Patroni has yet to reload."""
     known = {name: one for name, one in server.settings.items() if not one.needs_restart}
     return [name for name, v in _shared(desired).items() if name in known and known[name].raw != v]
 
 
 def lowered(changes: Iterable[Change]) -> bool:
-    """Tell whether one that standbys must match goes down."""
+    """Tell whether a parameter that standbys must match is lowered."""
     return any(one.name in MATCHED and int(one.new) < int(one.old) for one in changes)
 
 
 def raised(changes: Iterable[Change]) -> bool:
-    """Tell whether one that standbys must match goes up."""
+    """Tell whether a parameter that standbys must match is raised."""
     return any(one.name in MATCHED and int(one.new) > int(one.old) for one in changes)
 
 

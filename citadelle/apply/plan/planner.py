@@ -1,4 +1,4 @@
-"""A cluster's plan of this moment, and how it is shown."""
+"""Build a cluster's current plan from its desired and observed states, and display it."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ TITLES = {
     Kind.STOP: "Arrêt",
     Kind.RESUME: "Relance",
 }
-# Done for all their targets at once.
+# These kinds of action run for all their targets at once.
 TOGETHER = (Kind.DELIVER, Kind.RELOAD)
 ONLINE = (Kind.DELIVER, Kind.SQL, Kind.CONFIGURE, Kind.RELOAD)
 SHOWN_TARGETS = 6
@@ -56,17 +56,17 @@ class Plan:
     actions: Sequence[Action]
     desired: Desired
     observed: Observed
-    # The UNLOGGED tables that it empties (French).
+    # The warning, in French, about the UNLOGGED tables that the plan empties.
     emptied: str = ""
 
     @property
     def changes(self) -> list[Action]:
-        """The actions that make the cluster another one, rather than mend it."""
+        """The actions that change the cluster, as opposed to starting it or building images."""
         return [action for action in self.actions if action.kind not in (Kind.START, Kind.BUILD)]
 
     @property
     def online(self) -> bool:
-        """Whether it leaves every container as it is."""
+        """Whether the plan starts, stops and replaces no container."""
         return all(action.kind in ONLINE for action in self.actions)
 
     def of(self, *kinds: Kind) -> list[Action]:
@@ -75,7 +75,7 @@ class Plan:
 
 
 def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None) -> Plan:
-    """Look at the cluster, and return what would bring it to what is described."""
+    """Observe the cluster, and return the plan that brings it to the desired state."""
     with ThreadPoolExecutor(1) as pool:
         look = pool.submit(observed.look, cluster, health)
         wanted = desired.of(cluster)
@@ -85,7 +85,7 @@ def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None)
 
 
 def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
-    """Return the plan with, on each action, the variables of .env that cause it."""
+    """Return the plan with each action annotated with the variables of .env that cause it."""
     if not (found.actions and found.observed.record):
         return found
     causes: dict[str, tuple[Change, ...]] = {}
@@ -97,7 +97,7 @@ def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
 
 
 def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
-    """Return the plan with, on its change of primary, the tables that this empties."""
+    """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
     leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
     if not (leader and changes and (emptied := unlogged.warning(cluster.topology, leader))):
         return found
@@ -109,10 +109,10 @@ def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
 
 
 def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
-    """Yield the containers that would be given something else with the variable's old value."""
+    """Yield the containers whose files or definition would differ with the variable's old value."""
     if change.name not in FIELDS:
         return
-    # An old value may be a secret's stand-in, or make no sense beside the new ones.
+    # An old value may be a secret's digest, or be invalid in combination with the new values.
     with suppress(ValueError, LookupError, OSError, CitadelleError, UndefinedError):
         old = FIELDS[change.name].metadata["parse"](change.old)
         other = desired.of(
@@ -124,7 +124,7 @@ def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
 
 
 def pending(cluster: Cluster, health: Status) -> list[str]:
-    """Return, in French, that changes wait or the cluster has drifted; nothing if neither."""
+    """Return French messages about pending changes, drift and lost objects, if there are any."""
     if not health.leader:
         return []
     try:
@@ -144,7 +144,7 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
 
 
 def refuse_pending(cluster: Cluster) -> None:
-    """Raise CitadelleError when changes wait: what follows must not apply them on its way."""
+    """Raise CitadelleError if changes are pending, so that the caller does not apply them too."""
     if actions := make(cluster).changes:
         raise CitadelleError(
             f"Des changements attendent ({targets(actions)}) : « invoke plan » les montre, "
@@ -153,7 +153,7 @@ def refuse_pending(cluster: Cluster) -> None:
 
 
 def batches(actions: Sequence[Action]) -> list[list[Action]]:
-    """Return the actions in their order, those that are done at once together."""
+    """Group the consecutive actions that run together, keeping their order."""
     found: list[list[Action]] = []
     for action in actions:
         if found and action.kind in TOGETHER and found[-1][0].kind is action.kind:
@@ -164,14 +164,14 @@ def batches(actions: Sequence[Action]) -> list[list[Action]]:
 
 
 def targets(actions: Sequence[Action]) -> str:
-    """Return whom actions are about, for a line."""
+    """Return the targets of these actions, shortened to fit on a line."""
     names = [*dict.fromkeys(action.target for action in actions)]
     more = len(names) - SHOWN_TARGETS
     return ", ".join(names[:SHOWN_TARGETS]) + (f" et {quantity(more, 'autre')}" if more > 0 else "")
 
 
 def show(actions: Sequence[Action]) -> None:
-    """Print each step with its reason, its values and what clients will feel."""
+    """Print each step with its reason, its changed values and its effect on clients."""
     for number, batch in enumerate(batches(actions), 1):
         first = batch[0]
         reasons = dict.fromkeys(word for one in batch for word in one.reason.split(", "))

@@ -1,7 +1,7 @@
-"""Which nodes restart, and in which order, so that the service goes on. Pure.
+"""Decide which nodes restart, and in which order, so that the service goes on. No I/O.
 
-etcd (its leader last), the replicas (the remote first), the primary once a switchover made it
-one, the load balancers, the poolers, the repository, the supervision.
+The order is: etcd (its leader last), the replicas (remote ones first), the former primary after a
+switchover, the load balancers, the poolers, the backup repository, then monitoring.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ POOLED_WAIT = "les clients du pooler attendent, sans erreur (en mode session, il
 WRITERS_CUT = f"{POOLED_WAIT} ; les sessions directes du primaire sont coupées"
 VIP_MOVES = "si sa machine porte l'adresse virtuelle, les sessions qui y passent sont coupées"
 VIP_GONE = "sa machine ne sert plus l'adresse virtuelle"
-# By kind of node, when what serves restarts.
+# The effect on clients, by kind of node, when a container that serves them restarts.
 EFFECTS = {
     "etcd": "rien",
     "pg": "ses lecteurs directs sont coupés",
@@ -33,7 +33,7 @@ EFFECTS = {
     "backup": "rien ; une sauvegarde en cours est à refaire",
     "watch": "rien",
 }
-# The same, when the cluster has no other node of the kind.
+# The effect when the cluster has no other node of that kind.
 ALONE = {
     "etcd": "seul etcd : les écritures s'arrêtent s'il tarde à revenir",
     "pgbouncer": "seul PgBouncer : ses clients sont refusés quelques secondes",
@@ -42,13 +42,13 @@ ALONE = {
 
 @dataclass(frozen=True)
 class Scope:
-    """What is asked beside the pending changes."""
+    """Options that widen, narrow or reorder the restarts of a plan."""
 
     # Restart also the nodes for which nothing is pending.
     force: bool = False
     # Restart no other node than this one.
     node: str = ""
-    # A new replica then serves readers while the others restart.
+    # Restart the load balancers first, so that a new replica serves reads while others restart.
     balancers_first: bool = False
 
 
@@ -70,13 +70,13 @@ def actions(desired: Desired, observed: Observed, scope: Scope) -> Iterator[Acti
 
 
 def order(seen: Status) -> list[str]:
-    """Return every node in the order of a rolling restart, from what the cluster is now."""
+    """Return every node in the order of a rolling restart, given the current roles."""
     topology = seen.topology
     leads = {m.name: m.leader for m in seen.etcd}
     role = {m.name: m.role for m in seen.members}
 
     def rank(node: str) -> tuple[bool, bool, bool]:
-        # The synchronous standby just before the primary: it is where the primary goes.
+        # The synchronous standby comes just before the primary, as it is the switchover's target.
         return node == seen.leader, role.get(node) == "sync_standby", not topology.is_remote(node)
 
     return [
@@ -90,19 +90,19 @@ def order(seen: Status) -> list[str]:
 
 
 def serving(topology: Topology, node: str) -> set[str]:
-    """Return the containers of a node that clients go through; the others stand beside them."""
+    """Return the containers of a node that client traffic goes through, without the sidecars."""
     return {node, f"{node}-net", f"{node}-gw"} & {*topology.services(node)}
 
 
 def _may_move_vip(topology: Topology, node: str, names: tuple[str, ...]) -> bool:
-    """Tell whether keepalived, or what it checks, is among these containers of a node."""
+    """Tell whether these containers of a node include keepalived or a service that it checks."""
     beside = topology.machine(node) in map(topology.machine, topology.vip_nodes)
     checked = node in (*topology.haproxy, *topology.pgbouncer)
     return beside and checked and bool({*names} - {f"{node}-metrics"})
 
 
 def outdated(desired: Desired, observed: Observed) -> dict[str, str]:
-    """Return why containers must be replaced or restarted, in French, by name."""
+    """Map each container that must be replaced or restarted to the reason, in French."""
     return {
         container.name: reason
         for container in desired.topology.containers
@@ -142,7 +142,7 @@ def _why(desired: Desired, observed: Observed, container: Container) -> str:
 def _postgresql(
     desired: Desired, observed: Observed, nodes: list[str], stale: Mapping[str, str], *, force: bool
 ) -> Iterator[Action]:
-    """Yield those of PostgreSQL's nodes, given with the primary last."""
+    """Yield the actions for the PostgreSQL nodes; ``nodes`` lists the primary last."""
     leader = observed.health.leader or ""
     changes = {
         node: parameters.restarted(desired, server) for node, server in observed.servers.items()
@@ -161,7 +161,7 @@ def _postgresql(
         return
     restart = [*_restart(desired, observed, leader, stale, force=force)]
     if own or any(serving(desired.topology, leader) & {*one.containers} for one in restart):
-        # Patroni restarts the former primary, which is all that a parameter takes.
+        # Patroni restarts the former primary, which is enough to apply a parameter.
         yield Action(Kind.SWITCHOVER, leader, "le primaire doit redémarrer", WRITERS_CUT, own)
     yield from restart
 

@@ -1,0 +1,1 @@
+"""Planned switchover, and the PgBouncer pause that hides it from pooled clients."""

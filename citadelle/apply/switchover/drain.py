@@ -1,8 +1,9 @@
-"""Waiting for long transactions before a pause, while every other client goes on.
+"""Drain long transactions and session-mode clients before a pause, while other clients go on.
 
-Where they overlap without end, waiting is not enough. A database in which nothing else happens is
-then paused early: its long clients wait as each finishes, and it is resumed as soon as anybody
-else asks for it.
+PAUSE would wait for a long transaction with every other client held behind it, so these are waited
+for first. That is not enough if they keep overlapping. A database with no other activity is then
+paused early: its long-running clients queue as each one finishes, and it is resumed as soon as any
+other client needs it.
 """
 
 from __future__ import annotations
@@ -26,50 +27,51 @@ from citadelle.model.cluster import Cluster
 Found = TypeVar("Found")
 
 POLL_SECONDS = 0.1
-# After long transactions, so long without any: a client's next one would be long by then.
+# The quiet time required after long transactions: by then, a client's next one would be long.
 CALM_SECONDS = LONG_SECONDS + 0.5
-# What was prepared longer ago is prepared again.
+# A preparation older than this is run again.
 STALE_SECONDS = 5.0
 # A database where no transaction begins for so long has no short clients.
 IDLE_SECONDS = 2.0
-# What its clients may wait: with the pause itself, less than query_wait_timeout (pgbouncer.ini).
+# How long an early pause may hold clients. Added to the real pause, it must stay below
+# query_wait_timeout (pgbouncer.ini).
 HELD_SECONDS = 25.0
 
 
 @dataclass(frozen=True)
 class Wait:
-    """What comes before a pause."""
+    """The options of the drain that precedes a pause."""
 
     patience: DrainTimeout = field(default_factory=DrainTimeout)
-    # The primary stops: its direct transactions are waited for too, its session entries drained.
+    # The primary will stop: also wait for its direct transactions, and drain session-mode pools.
     direct: bool = False
-    # What must just have been done when clients are held.
+    # Work that must be done just before the clients are paused, such as a checkpoint.
     prepare: Callable[[], object] | None = None
-    # The session entries are drained although the primary stays.
+    # Drain the session-mode pools even though the primary stays.
     sessions: bool = False
 
 
 class Poolers(Protocol):
-    """The databases that a pause is about."""
+    """The control over the poolers' databases that a drain needs."""
 
     databases: Sequence[Database]
 
     @property
     def consoles(self) -> dict[str, Connection]:
-        """Each pooler's."""
+        """The admin console of each pooler."""
 
     def begin(self, name: str) -> None:
-        """Pause one."""
+        """Pause one database."""
 
     def release(self, name: str) -> None:
-        """Resume it."""
+        """Resume one database."""
 
     def keep_alive(self) -> None:
-        """Keep the containers' timers from resuming it."""
+        """Renew the resume timers, so that they do not end the pause."""
 
 
 class Drain:
-    """One wait."""
+    """The state of one wait for long transactions."""
 
     def __init__(self, cluster: Cluster, poolers: Poolers, wait: Wait) -> None:
         self.cluster, self.poolers, self.asked = cluster, poolers, wait
@@ -78,22 +80,23 @@ class Drain:
         self.started, self.prepared = time.monotonic(), -math.inf
         self.calm_at: float | None = None
         self.terminated = False
-        # By database: its count of transactions and since when; whom an early pause may hold.
+        # By database: its transaction count and when it last changed; the clients that an early
+        # pause may hold.
         self.counts: dict[str, tuple[int, float]] = {}
         self.early: dict[str, set[tuple[str, int]]] = {}
         self.named: set[tuple[str, str]] = set()
 
     def wait(self) -> None:
-        """Wait until no transaction is long, or end those that are.
+        """Wait until no transaction is long, or terminate those that are.
 
         Raises:
-            CitadelleError: naming those that are left when patience ends.
+            CitadelleError: naming those that are left at the drain timeout.
         """
         while True:
             seen = self._watching(self.find)
             found = [one for one in seen if one.seconds >= LONG_SECONDS or one.pool in self.early]
             if self.calm_at is None:
-                # One that is about to be long would make the pause fail, every client behind it.
+                # A transaction about to become long would fail the pause, with every client held.
                 self.calm_at = time.monotonic() + LONG_SECONDS if seen else 0.0
             if found and self._may_terminate():
                 self._terminate(found)
@@ -109,12 +112,12 @@ class Drain:
         self.early, self.counts, self.calm_at = {}, {}, time.monotonic() + CALM_SECONDS
 
     def expired(self) -> bool:
-        """Tell whether patience has ended; it counts from when transactions may be ended."""
+        """Tell whether the drain timeout has passed; it starts after any ``terminate_after``."""
         patience = self.asked.patience
         return time.monotonic() - self.started >= patience.wait + (patience.terminate_after or 0)
 
     def _watching(self, work: Callable[[], Found]) -> Found:
-        """Do some work, and meanwhile let go whoever should not wait."""
+        """Run ``work``; meanwhile, renew the timers and end early pauses that must not last."""
         pool = futures.ThreadPoolExecutor(1)
         task = pool.submit(work)
         pool.shutdown(wait=False)
@@ -129,7 +132,7 @@ class Drain:
                 return task.result()
 
     def _prepare(self) -> bool:
-        """Prepare, unless it was just done; tell whether it was not. It takes no patience."""
+        """Prepare, unless just done, and tell whether it ran; the timeout excludes this time."""
         start = time.monotonic()
         if not self.asked.prepare or start - self.prepared < STALE_SECONDS:
             return False
@@ -144,7 +147,7 @@ class Drain:
         return due and not (self.terminated and self.expired())
 
     def _terminate(self, found: list[Transaction]) -> None:
-        """End them with their databases paused: their clients may start over at once."""
+        """Terminate transactions with their databases paused, as clients may retry at once."""
         self._prepare()
         self.early.clear()
         for name in {one.pool for one in found} & {d.name for d in self.poolers.databases}:
@@ -154,7 +157,7 @@ class Drain:
         console.print(f"  Transactions arrêtées :\n{plain(transactions.listed(found))}")
 
     def _go_on_waiting(self, found: list[Transaction]) -> None:
-        """Name them and pause what can be; CitadelleError when patience has ended."""
+        """Report new long transactions and pause idle databases; raise at the drain timeout."""
         waited = time.monotonic() - self.started
         if self.expired():
             raise CitadelleError(

@@ -1,8 +1,8 @@
-"""Clients held at the poolers for a moment: what happens behind does not reach them.
+"""Pause the clients at every PgBouncer, so that they do not notice a change behind it.
 
 PAUSE waits for the transactions in progress, closes every connection to PostgreSQL, and lets
-clients queue. RESUME comes whatever happens: from here at the end of the block, from the timers
-of ``deadman`` if this process dies.
+clients queue. RESUME is always sent: from here at the end of the block, or by the timers of
+`resume_timer` if this process dies.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ PAUSE_SECONDS = 2.0
 # Opening a connection to PostgreSQL takes some 30 ms; a busy pooler opens one after another.
 QUIET_SECONDS = 2.0
 QUIET_POLL_SECONDS = 0.002
-# Kept for RESUME itself, before the timers of the containers do it.
+# The time reserved for sending RESUME before the resume timers fire.
 MARGIN_SECONDS = 1.0
-# Between two renewals of the timers; and for an order to reach its pooler.
+# The interval between two renewals of the timers, and the time for a command to reach its pooler.
 RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
 # query_wait_timeout (pgbouncer.ini), of which a database paused early may have used a part.
 USUAL_WAIT_SECONDS = 60
@@ -41,21 +41,21 @@ DEFAULT_WAIT = Wait()
 
 @dataclass
 class Pause:
-    """The databases that are held; ``durations`` (seconds) and ``expired`` once resumed."""
+    """A pause in progress; ``durations`` (seconds) and ``expired`` fill as databases resume."""
 
     consoles: dict[str, Connection]
     deadline: float
-    # How long the containers' timers let it last, in seconds.
+    # How long the resume timers let the pause last, in seconds.
     limit: int = resume_timer.TIMER_SECONDS
     held: dict[Database, float] = field(default_factory=dict)
     durations: dict[Database, float] = field(default_factory=dict)
     expired: list[Database] = field(default_factory=list)
-    # Poolers that did not take RESUME: their own timers give it.
+    # The poolers on which RESUME failed; their own timers will send it.
     unreached: set[str] = field(default_factory=set)
     switch: resume_timer.Switch | None = None
 
     def renew(self) -> None:
-        """Let it last as long again from now, unless a timer has already ended it."""
+        """Restart the pause's countdown, unless a timer has already ended it."""
         if self.switch:
             with suppress(CitadelleError):
                 now = time.monotonic()
@@ -63,7 +63,7 @@ class Pause:
                 self.deadline = now + self.limit - MARGIN_SECONDS
 
     def resume(self, wanted: Callable[[Database], bool] = lambda _: True) -> None:
-        """Let the clients of some databases, or of all that are left, go on."""
+        """Resume the ``wanted`` databases; by default, all those that are still paused."""
         problems = []
         for database in [d for d in self.held if wanted(d)]:
             since = self.held.pop(database)
@@ -83,7 +83,7 @@ class Pause:
             )
 
     def left(self) -> float:
-        """Return how many seconds may still pass before clients must go on."""
+        """Return how many seconds remain before the clients must be resumed."""
         return max(0.0, self.deadline - time.monotonic())
 
     def problem(self) -> str | None:
@@ -104,13 +104,13 @@ def paused(
     seconds: int = resume_timer.TIMER_SECONDS,
     wait: Wait = DEFAULT_WAIT,
 ) -> Iterator[Pause]:
-    """Hold the clients of every pooler (of the wanted databases) during the block, so long at most.
+    """Pause the ``wanted`` databases of every pooler during the block, for at most ``seconds``.
 
     Long transactions are waited for first, while the other clients go on.
 
     Raises:
-        CitadelleError: before anything is held when a pooler does not answer or is paused
-            already, and with everything resumed when a transaction outlasts the wait.
+        CitadelleError: before anything is paused if a pooler does not answer or is already paused;
+            with everything resumed if a transaction outlasts the wait.
     """
     with ExitStack() as stack:
         with steps.step("Consoles et minuteur de reprise des PgBouncer"):
@@ -128,14 +128,14 @@ def paused(
                 holder.hold(Drain(cluster, holder, wait))
             yield pause
         finally:
-            # In this order: where RESUME fails, the timers stay.
+            # Resume first, so that the timers stay armed where RESUME fails.
             pause.resume()
             switch.disarm(pause.unreached)
 
 
 @dataclass
 class _Holder:
-    """What gives the orders of one pause, and keeps its timers from ending meanwhile."""
+    """Sends the commands of one pause, and renews its timers meanwhile."""
 
     cluster: Cluster
     pause: Pause
@@ -149,7 +149,7 @@ class _Holder:
         return self.pause.consoles
 
     def hold(self, drain: Drain) -> None:
-        """Pause everything or nothing; again while a transaction begins just too early."""
+        """Pause every database or none; retry if a transaction begins just before the PAUSE."""
         while True:
             with self._orders(self.databases) as orders:
                 drain.wait()
@@ -167,7 +167,7 @@ class _Holder:
             drain.again()
 
     def _pause_all(self, orders: Sequence[Order]) -> list[Order]:
-        """Return the orders that failed. Sessions first: the other clients go on meanwhile."""
+        """Pause session-mode pools while the others serve, then the rest; return the failures."""
         self.keep_alive(0)
         if first := [order for order in orders if order.database.session]:
             late = self._give(first, SENT_SECONDS)
@@ -194,7 +194,7 @@ class _Holder:
         self.pause.resume(lambda database: database.name == name)
 
     def keep_alive(self, after: float = RENEW_SECONDS) -> None:
-        """Start the timers over, if they have counted for so long."""
+        """Renew the timers if the last renewal is at least ``after`` seconds old."""
         if (now := time.monotonic()) - self.renewed >= after:
             self.switch.renew()
             self.renewed = now
@@ -211,21 +211,21 @@ class _Holder:
 
     def _give(self, orders: Sequence[Order], seconds: float) -> list[Order]:
         _quiet(self.consoles)
-        # Noted before the order is sent: from then on, the end of the block resumes it.
+        # Record it before PAUSE is sent, so that the end of the block always resumes it.
         self.pause.held = {o.database: time.monotonic() for o in orders} | self.pause.held
         return pgbouncer.give(orders, seconds, self.consoles.values())
 
 
 @contextmanager
 def _patient(consoles: Collection[Connection], seconds: int) -> Iterator[None]:
-    """Have no client cut for its wait: those of pgbouncer.ini are for a switchover."""
+    """Raise the poolers' wait timeouts during the block: pgbouncer.ini's only fit a switchover."""
     try:
         for connection in consoles:
             pgbouncer.wait_longer(connection, seconds + USUAL_WAIT_SECONDS)
         yield
     finally:
         for connection in consoles:
-            with suppress(CitadelleError):  # one that has died has nothing to read
+            with suppress(CitadelleError):  # a dead pooler has nothing to reload
                 pgbouncer.read_again(connection)
 
 
@@ -249,7 +249,7 @@ def found(
 
 
 def _quiet(consoles: dict[str, Connection]) -> None:
-    """Wait for a moment without a connection being opened to PostgreSQL.
+    """Wait for a moment when no connection to PostgreSQL is being opened.
 
     PAUSE would close it, and PgBouncer takes that for a failed login: the first queries after
     RESUME would be refused ("server login has been failing", check_fast_fail in src/objects.c).

@@ -1,9 +1,9 @@
-"""The dead man's switch: a timer inside each pooler's container that resumes its databases.
+"""Run a timer in each pooler's container that resumes its databases (a dead man's switch).
 
 Whatever happens to the operator's command, its machine or the network, no client stays paused
-longer than LIMIT_SECONDS. The timer needs no password: the container's account is the console's
-administrator on the private socket. A token file lets the command disarm it, so that it cannot
-resume what an operator pauses on purpose later.
+longer than LIMIT_SECONDS. The timer needs no password, because the container's account is the
+console's administrator on the private socket. A token file lets the command disarm it, so that it
+cannot resume a database that an operator later pauses on purpose.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, Database
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
-# From the arming, which comes before the first PAUSE: a pause is always shorter. Not more than
-# client_login_timeout (pgbouncer.ini): who connects during a pause is not cut while waiting.
+# The limit counts from the arming, which precedes the first PAUSE, so a pause is always shorter. It
+# must not exceed client_login_timeout (pgbouncer.ini), or clients that connect during a pause would
+# be disconnected.
 LIMIT_SECONDS = 10
-# What the timer counts: it then starts one psql per database.
+# The timer fires a second early, because it then starts one psql per database.
 TIMER_SECONDS = LIMIT_SECONDS - 1
-# The longest that a command sets for a pause of its own, but for a major upgrade.
+# The longest timer that a command sets, except for a major upgrade.
 ENDED_SECONDS = 35
 # Starting a process in a container takes up to a second on two busy cores.
 ARM_SECONDS = 5
@@ -62,7 +63,7 @@ rm -f "$file"
 """
 # Arguments: token file, token. Succeeds when this token's timer is alive.
 ARMED = '[ -r "$1" ] && read -r held pid < "$1" && [ "$held" = "$2" ] && kill -0 "$pid"'
-# The same arguments. It then counts from its start again.
+# Arguments: token file, token. Restarts the countdown of this token's timer.
 RENEW = f'{ARMED} && : > "$1.renew"'
 # Argument: token file. Succeeds when any command's timer is alive.
 ANY_ARMED = '[ -r "$1" ] && read -r _ pid < "$1" && kill -0 "$pid"'
@@ -78,32 +79,32 @@ class Switch:
     token: str
 
     def renew(self) -> None:
-        """Start every timer over; CitadelleError when one has ended."""
+        """Restart every timer's countdown; raise CitadelleError if one has already ended."""
         _everywhere(
             self.topology, lambda pooler: _sh(self.topology, pooler, RENEW, TOKEN, self.token)
         )
 
     def disarm(self, but: Collection[str] = ()) -> None:
-        """Put every timer out, but for those that still have somebody to resume.
+        """Cancel every timer, except on the poolers in ``but``, which still have clients to resume.
 
-        One that is out of reach finds nothing to resume, or is dead.
+        An unreachable pooler is ignored: its timer is dead, or will find nothing to resume.
         """
 
-        def told(pooler: str) -> None:
+        def cancel(pooler: str) -> None:
             if pooler in but:
                 return
             with suppress(CitadelleError):
                 _sh(self.topology, pooler, DISARM, TOKEN, self.token)
 
-        _everywhere(self.topology, told)
+        _everywhere(self.topology, cancel)
 
 
 def arm(topology: Topology, databases: Sequence[Database], seconds: int = TIMER_SECONDS) -> Switch:
-    """Start the timers, of so many seconds, and return once each was seen alive.
+    """Start a timer of ``seconds`` in each pooler, and return once each is seen to be running.
 
     Raises:
-        CitadelleError: when one does not start: another command may be pausing; nothing was
-            paused by this one, and the timers that did start will find nothing to resume.
+        CitadelleError: if a timer does not start, perhaps because another command is pausing. This
+            one has paused nothing, so the timers that did start will find nothing to resume.
     """
     switch = Switch(topology, uuid.uuid4().hex)
     _everywhere(topology, lambda pooler: _start(switch, pooler, databases, seconds))
@@ -132,7 +133,7 @@ def wait_ended(topology: Topology) -> None:
 def timer_arguments(
     switch: Switch, databases: Sequence[Database], pooler: str, seconds: int = TIMER_SECONDS
 ) -> list[str]:
-    """Return what the timer of one pooler is given; no secret among it."""
+    """Return the arguments of one pooler's timer; they hold no secret."""
     port = str(switch.topology.settings.pgbouncer_port)
     mine = [console_word(d.name) for d in databases if d.pooler == pooler]
     return [TOKEN, switch.token, str(seconds), DIRECTORY, port, *mine]
@@ -161,6 +162,6 @@ def _sh(topology: Topology, pooler: str, script: str, *arguments: str) -> None:
 
 
 def _everywhere(topology: Topology, work: Callable[[str], None]) -> None:
-    """Do it for every pooler at once; raise the first error when all have ended."""
+    """Run ``work`` for every pooler in parallel; raise the first error once all have ended."""
     with ThreadPoolExecutor(len(topology.pgbouncer)) as pool:
         list(pool.map(work, topology.pgbouncer))

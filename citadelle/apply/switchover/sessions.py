@@ -1,8 +1,4 @@
-"""Clients of the session entries, disconnected between two transactions before a planned stop.
-
-Their entries are paused first, so that no session starts. PostgreSQL chooses the moment for
-those at work (docker/extension/drain.c); the idle ones are ended here.
-"""
+"""Disconnect the clients of session-mode pools between two transactions, before a planned stop."""
 
 from __future__ import annotations
 
@@ -14,11 +10,11 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
 from citadelle.model.cluster import Cluster
 
-# After which no transaction starts. A PostgreSQL of an earlier release lets them start: those are
-# not waited for. The second, after a failure: a transaction that opens another connection waits for
-# the paused entry, so few must start.
+# The grace period after which no transaction may start. An earlier release's PostgreSQL lets them
+# start, and those are not waited for. The short period applies after a failed attempt: a
+# transaction that opens a second connection waits on the paused pool, so few must start.
 GRACE_MS, SHORT_GRACE_MS = 1000, 100
-# From so many failures on, a transaction that is idle for so long is taken for such a one.
+# After this many failed attempts, a transaction idle for this long is assumed to wait that way.
 FAILURES, IDLE_SECONDS = 3, 1.5
 DRAIN = """
 SET pgaudit.log = 'ddl,role';  -- or a line for each look
@@ -54,7 +50,12 @@ def drain(
     seconds: float,
     failures: int = 0,
 ) -> bool:
-    """End these entries' sessions; False, and the idle ones stay, if a transaction lasts longer."""
+    """End the sessions of these paused session-mode pools, each between two transactions.
+
+    The pools are paused first, so that no session starts. PostgreSQL chooses the moment for active
+    sessions (docker/extension/drain.c), and idle ones are terminated from here. If a transaction
+    outlasts ``seconds``, return False and leave the idle sessions connected.
+    """
     entries = {(one.pooler, one.name) for one in paused}
     pids = [
         int(row["remote_pid"])

@@ -1,8 +1,9 @@
-"""A planned switchover that no pooled client notices: they wait a moment, nothing fails.
+"""Run a planned switchover, during which pooled clients wait briefly and get no error.
 
-Checks, the end of long transactions, checkpoints (so that stopping and promoting are quick), PAUSE,
-Patroni's switchover, both load balancers on the new primary, RESUME. Only a synchronous standby is
-promoted: it has every acknowledged write.
+The steps are: run the checks, wait for long transactions, run checkpoints (so that the shutdown and
+the promotion are quick), PAUSE, ask Patroni to switch over, wait for the load balancers, RESUME.
+Only a synchronous standby is promoted, because it has every acknowledged write. UNLOGGED tables are
+not replicated, so the operator is warned of those that will be emptied.
 """
 
 from __future__ import annotations
@@ -37,17 +38,18 @@ from citadelle.observe import words
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
-# For so long after this file is touched, no reader holds back replay (docker/monitor/readers.py).
+# For REPLAY_SECONDS after this file is touched, the monitor ends the queries that hold back replay
+# (docker/monitor/readers.py).
 END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
-# A checkpoint this quick leaves little to the next; under heavy writes, so many are tried.
+# A checkpoint this quick leaves little for the next one. Under heavy writes, try this many.
 QUICK_SECONDS, CHECKPOINTS = 1.0, 4
-# Patroni answers once it is over, after 20 s at most (poll_failover_result in its api.py).
+# Patroni answers when the switchover is over, within 20 s (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
-# What Patroni, then both load balancers, take while clients wait (docs/succession.md): with less
-# time left the order would only be half of a switchover.
+# The time that Patroni and then the load balancers need while clients wait (docs/succession.md).
+# With less of the pause left, clients would be resumed in the middle of the switchover.
 NEEDED_SECONDS = 3.0
-# Of the pause, each at its half, while a busy machine takes longer: released between two primaries,
-# clients would only get errors. Some 25 s in all.
+# How many times a slow switchover renews the pause, each time at its midpoint (about 25 s in all).
+# Clients that were resumed between two primaries would only get errors.
 RENEWALS = 4
 # The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
 STANDBY_SECONDS = 120.0
@@ -60,7 +62,7 @@ Members = Mapping[str, dict[str, Any]]
 
 @dataclass(frozen=True)
 class SwitchoverPlan:
-    """What will happen: who hands over to whom, seen from which timeline."""
+    """The current leader, the switchover's target, and the timeline before the switchover."""
 
     leader: str
     target: str
@@ -69,7 +71,7 @@ class SwitchoverPlan:
 
 @dataclass(frozen=True)
 class Switchover:
-    """What happened; seconds. ``problem`` is what clients may have noticed, if anything."""
+    """The result of a switchover, in seconds; ``problem`` is what clients may have noticed."""
 
     plan: SwitchoverPlan
     timeline: int
@@ -81,11 +83,11 @@ class Switchover:
 def run(
     cluster: Cluster, steps: Steps, target: str = "", patience: DrainTimeout | None = None
 ) -> Switchover:
-    """Hand over to the target, or to the synchronous standby.
+    """Switch over to the target, or by default to the synchronous standby.
 
     Raises:
-        CitadelleError: with nothing changed when it is not safe or a transaction lasts too
-            long; with every client resumed when Patroni did not do it in time.
+        CitadelleError: with nothing changed if it is not safe or a transaction lasts too long; with
+            every client resumed if Patroni does not finish in time.
     """
     start, late = time.monotonic(), ""
     patroni, balancers = Patroni(cluster), Routing(cluster)
@@ -101,8 +103,8 @@ def run(
             _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
             held.resume(lambda database: not database.read_only)
         with steps.step("HAProxy : lectures vers les seuls réplicas"):
-            # A load balancer cuts the sessions of a server that it declares lost: readers come
-            # back once it has stopped counting the new primary among the replicas.
+            # A load balancer cuts the sessions of a server that it marks down, so reads resume only
+            # once it has stopped counting the new primary among the replicas.
             try:
                 _wait(held, lambda: haproxy.reads_from(balancers.routes(), plan.target))
             except CitadelleError:
@@ -114,7 +116,7 @@ def run(
             held.resume()
     seconds = time.monotonic() - start
     with steps.step("Un réplica synchrone suit le nouveau primaire"):
-        # Until then, nobody could succeed it without a loss.
+        # Until then, no failover would be possible without data loss.
         alone = partial(_alone, patroni, plan.target)
         wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
     etcd_leader.keep_apart(cluster, steps)
@@ -139,7 +141,7 @@ def await_preferred(cluster: Cluster, leader: str) -> None:
 
 
 def _alone(patroni: Patroni, leader: str) -> str | None:
-    """Return what the nodes do while none is a synchronous standby."""
+    """Return the state of each node as long as none is a synchronous standby, then None."""
     if not (rows := patroni.state(leader, "/cluster").get("members")):
         return f"{leader} ne répond pas"
     if any(row["role"] == "sync_standby" for row in rows):
@@ -148,7 +150,7 @@ def _alone(patroni: Patroni, leader: str) -> str | None:
 
 
 def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
-    """Return what would happen; CitadelleError with every reason why it must not."""
+    """Check and plan a switchover; raise CitadelleError with every reason to refuse it."""
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
     seen, members, chosen = (_caught_up if end_readers else _look)(cluster, leader, target)
@@ -173,7 +175,7 @@ def _refused(problems: Sequence[str]) -> CitadelleError:
 
 
 def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, Any], Members, str]:
-    """Return what `_look` does, after ending the readers that hold back the target's replay."""
+    """Return the result of `_poll_members`, after ending queries that delay the target's replay."""
     seen, members, chosen = _look(cluster, leader, target)
     row = members.get(chosen, {})
     if cluster_problems(seen) or row.get("role") != "sync_standby" or _near(row):
@@ -186,9 +188,9 @@ def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, An
 def _look(
     cluster: Cluster, leader: str, target: str, seconds: float = 0
 ) -> tuple[dict[str, Any], Members, str]:
-    """Return the cluster, its members and the target, once that is near or the time is over."""
-    # Patroni knows positions by its last round: a segment of WAL that has ended since, as each
-    # backup ends two, looks like a delay.
+    """Return Patroni's view, its members and the target, once that has caught up or on timeout."""
+    # Patroni's positions date from its last HA loop, so a WAL segment that was switched since then
+    # looks like lag. Each backup switches two.
     seconds = seconds or cluster.settings.patroni_loop_wait + 1
     patroni, deadline = Patroni(cluster), time.monotonic() + seconds
     while True:
@@ -220,7 +222,7 @@ def choose(topology: Topology, members: Members) -> str:
 
 
 def _near(row: Mapping[str, Any]) -> bool:
-    """Tell whether a node has next to nothing to receive or to replay; "unknown" is not near."""
+    """Tell whether a node has almost nothing to receive or replay; an unknown lag is too much."""
     lags = (row.get(key, 0) for key in ("lag", "replay_lag"))
     return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
 
@@ -260,7 +262,7 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
 
 
 def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
-    """Have little left to write and to replay; the wait before may have been long."""
+    """Run checkpoints and check the target again, since the wait may have been long."""
     checkpoint(cluster.topology, (plan.leader, plan.target))
     leader, target = plan.leader, plan.target
     _, members, _ = _caught_up(cluster, leader, target)
@@ -269,7 +271,7 @@ def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
 
 
 def checkpoint(topology: Topology, nodes: Sequence[str]) -> None:
-    """Write what is in memory now, not while clients wait; again until that is quick."""
+    """Run checkpoints now rather than while clients wait, and repeat until one is quick."""
     for _ in range(CHECKPOINTS):
         start = time.monotonic()
         with ThreadPoolExecutor() as pool:
@@ -279,10 +281,10 @@ def checkpoint(topology: Topology, nodes: Sequence[str]) -> None:
 
 
 def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
-    """Order the switchover; return the new timeline once the target is out of recovery.
+    """Request the switchover; return the new timeline once the target is out of recovery.
 
     Raises:
-        CitadelleError: before the order when too little of the pause is left for it to end.
+        CitadelleError: before the request, if too little of the pause is left to complete it.
     """
     if held.left() < NEEDED_SECONDS:
         raise CitadelleError(
@@ -295,14 +297,14 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
 
     def missing() -> str | None:
         nonlocal state
-        # For /patroni, a replica without a leader opens a replication connection each time.
+        # Ask /primary: on /patroni, a leaderless replica opens a replication connection each time.
         state = patroni.state(plan.target, "/primary")
         return None if _refusal(order) else _unpromoted(plan, state)
 
     try:
         _wait(held, missing)
     finally:
-        # Patroni's answer comes after clients have gone on: nobody waits for it.
+        # Patroni only answers after the clients have been resumed, so do not wait for it.
         pool.shutdown(wait=False)
     if refusal := _refusal(order):
         raise CitadelleError(
@@ -319,7 +321,7 @@ def _order(patroni: Patroni, plan: SwitchoverPlan) -> httpx.Response:
 
 
 def _refusal(order: Future[httpx.Response]) -> str:
-    """Return Patroni's words as soon as it says no."""
+    """Return Patroni's error as soon as it has refused, else an empty string."""
     if not order.done() or order.exception() or not order.result().is_error:
         return ""
     answer = order.result()
@@ -327,15 +329,15 @@ def _refusal(order: Future[httpx.Response]) -> str:
 
 
 def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
-    """Return what the target still is, until it serves as the primary."""
-    # Not /primary's code alone: it is 200 as soon as the lock is held, before the promotion.
+    """Return the target's role and state until it serves as the primary, then None."""
+    # /primary's status code is not enough: it is 200 once the lock is held, before the promotion.
     if state.get("role") == "primary" and int(state.get("timeline") or 0) > plan.timeline:
         return None
     return f"{plan.target} : {state.get('role', 'muet')} {state.get('state', '')}".strip()
 
 
 def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
-    """Wait as long as clients may be held: then they go on, whoever is the primary."""
+    """Wait for a condition, renewing the pause; on timeout, clients resume whatever the primary."""
     advice = "Les clients continuent ; voir « invoke status » : Patroni peut avoir fini depuis."
     for _ in range(RENEWALS):
         with suppress(CitadelleError):
@@ -346,7 +348,7 @@ def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
 
 
 def show(outcome: Switchover) -> None:
-    """Print who is the primary now and how long each pooler's clients waited."""
+    """Print the new primary and how long each pooler's clients waited."""
     grid = progress.table("Attente des clients", "PgBouncer", "Base", "Pause (ms)")
     for database, seconds in sorted(outcome.pauses.items(), key=lambda item: item[0].pooler):
         grid.add_row(database.pooler, database.name, f"{1000 * seconds:.0f}")

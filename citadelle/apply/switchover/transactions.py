@@ -1,4 +1,4 @@
-"""Long transactions, which a pause would wait for with every other client held behind them."""
+"""Find and end long transactions, which PAUSE would wait for while it holds every other client."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import entry
 from citadelle.observe.primary import OVERFLOWED
 
-# From what age a transaction is looked at, and from which it is long: PAUSE waits that much.
+# A transaction is listed from the first age, and is long from the second, which is PAUSE's timeout.
 SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
 ANSWER_SECONDS = 10
 SHOWN = 5
-# The cluster's own sessions come by a socket, and have no address.
+# The cluster's own sessions use a Unix socket, so they have no client address.
 LONG = f"""
 SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
   usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
 FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
 AND xact_start < clock_timestamp() - interval '{SEEN_SECONDS} s';
 """  # noqa: S608  # a constant
-# By its start too: the session may have gone on to another client's transaction.
+# Match the start time too: the session may have moved on to another client's transaction.
 TERMINATE = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE (pid, extract(epoch FROM xact_start)) IN ({});
@@ -39,7 +39,7 @@ WHERE (pid, extract(epoch FROM xact_start)) IN ({});
 
 @dataclass(frozen=True)
 class DrainTimeout:
-    """How long they are waited for, in seconds, and after how long they are ended, if ever."""
+    """How many seconds to wait for long transactions, and after how many to end them, if ever."""
 
     wait: float = WAIT_SECONDS
     terminate_after: float | None = None
@@ -47,7 +47,7 @@ class DrainTimeout:
 
 @dataclass(frozen=True)
 class Transaction:
-    """One of them; ``pool`` is its database's name at the poolers, empty for a direct session."""
+    """A running transaction; ``pool`` is its PgBouncer database, or empty for a direct session."""
 
     node: str
     pid: int
@@ -66,9 +66,9 @@ class Transaction:
 
 
 def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], list[Transaction]]:
-    """Return what finds those of pooled readers, the oldest first.
+    """Return a function that lists the transactions of read-only pools, oldest first.
 
-    With ``writers``, those of all pooled clients; with ``direct``, of the primary's other sessions.
+    ``writers`` adds those of all pooled clients; ``direct`` adds the primary's direct sessions.
     """
     leader = Patroni(cluster).leader()
     nodes = [node for node in cluster.pg if writers or node != leader]
@@ -95,10 +95,12 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
 
 
 def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> None:
-    """Wait for the transactions that would keep a restarted replica closed, or end them.
+    """Wait for, or end, the transactions whose subtransaction cache has overflowed.
+
+    A restarted replica would refuse connections until they end.
 
     Raises:
-        CitadelleError: naming those that are left when patience ends.
+        CitadelleError: naming those that are left at the drain timeout.
     """
     leader = Patroni(cluster).require_leader()
 
@@ -117,7 +119,7 @@ def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> Non
     delay = patience.wait if patience.terminate_after is None else patience.terminate_after
     deadline = time.monotonic() + delay
     while (left := find().keys() & first) and time.monotonic() < deadline:
-        time.sleep(SEEN_SECONDS)  # until they end; a failed look must not end the wait early
+        time.sleep(SEEN_SECONDS)  # not `wait_until`: a failed query must not end the wait early
     if left and patience.terminate_after is None:
         advice = "Relancez après, ou voyez --wait et --terminate-after."
         raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}")
@@ -125,7 +127,7 @@ def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> Non
 
 
 def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
-    """End their sessions; what they had not committed is rolled back."""
+    """Terminate the sessions of these transactions, which are rolled back."""
     by_node: dict[str, list[str]] = {}
     for one in found:
         by_node.setdefault(one.node, []).append(f"({one.pid:d}, {Decimal(one.start)})")
@@ -134,6 +136,6 @@ def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
 
 
 def listed(found: Sequence[Transaction]) -> str:
-    """Return the oldest, one a line."""
+    """Format the oldest transactions, one per line."""
     more = [f"… et {len(found) - SHOWN} de plus"] if len(found) > SHOWN else []
     return "\n".join(f"    {one}" for one in (*found[:SHOWN], *more))

@@ -1,4 +1,4 @@
-"""UNLOGGED tables that hold rows: a standby has none of them, so a switchover empties them."""
+"""Find the UNLOGGED tables that hold rows: a switchover empties them, as no standby has them."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from citadelle.clients import postgres
 from citadelle.model.topology import Topology
 
 SHOWN = 20
-# Those with an init fork, which only UNLOGGED relations have.
+# The databases that contain an init fork, which only UNLOGGED relations have.
 DATABASES = """
 SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
 WHERE datallowconn AND datconnlimit <> -2
   AND EXISTS (SELECT FROM pg_ls_dir('base/' || oid, true, false) AS f WHERE f LIKE '%\\_init');
 """
-# By the size of its file: that takes no lock, and runs none of an application's functions.
+# A table is judged by its file's size, which takes no lock and runs no application function.
 TABLES = """
 SELECT coalesce(json_agg(oid::regclass::text ORDER BY relname), '[]') FROM pg_class
 WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r'
@@ -26,7 +26,7 @@ WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r'
 
 
 def warning(topology: Topology, leader: str) -> str:
-    """Return what a change of primary would empty, in French; nothing without such a table."""
+    """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
     try:
         found = [
             f"{table} (base {name})"

@@ -1,0 +1,1 @@
+"""Databases, roles and logical slots: their declared state, dumps, loads and imports."""

@@ -1,7 +1,7 @@
-"""PostgreSQL's roles and grants: brought to what .env says, on the primary, by its local socket.
+"""Reconcile PostgreSQL's roles and grants with .env, through the primary's local socket.
 
-Passwords travel as SCRAM verifiers made by libpq here, so that no server log can hold one
-(RFC 5802; PostgreSQL manual, 20.5).
+Passwords are sent as SCRAM verifiers that libpq computes here, so that no server log can contain
+one (RFC 5802; PostgreSQL manual, 20.5).
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from citadelle.model.topology import Topology
 # Roles that Patroni makes at bootstrap; here only their passwords are kept up to date.
 PATRONI_ROLES = ("postgres", "replicator", "rewind")
 OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
-# By which an account that only reads is known as ours.
+# The role comment that identifies a read-only account as created by Citadelle.
 READS = "Citadelle : compte de lecture"
-# A verifier is neither in pg_stat_activity nor among the slow statements of the log.
+# Keeps a verifier out of pg_stat_activity and out of the slow-query log.
 UNSEEN = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
 SCHEMA = "postgresql/schema.sql.j2"
 VERIFIERS = r"""
@@ -46,7 +46,10 @@ WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
 
 @dataclass(frozen=True)
 class Pending:
-    """What `ensure` would write: ``reasons`` are French; ``lost`` is what it would not."""
+    """The changes that `ensure` would make, with ``reasons`` in French.
+
+    ``lost`` describes the vanished databases and slots, which `ensure` does not recreate.
+    """
 
     reasons: tuple[str, ...] = ()
     differences: tuple[state.Difference, ...] = ()
@@ -54,15 +57,15 @@ class Pending:
     unstartable: tuple[str, ...] = ()
 
 
-def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda _: None) -> bool:
+def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
     changed |= ensure_schema(topology, leader)
-    return declared.ensure(topology, leader, tell) or changed
+    return declared.ensure(topology, leader, report) or changed
 
 
 def pending(topology: Topology, leader: str) -> Pending:
-    """Return what `ensure` would write, from one look."""
+    """Return what `ensure` would write, using a single psql call."""
     sql = f"{VERIFIERS}\n\\echo\n{APPLIED}\n\\echo\n{state.QUERY}"
     verifiers, digest, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
     known, s, found = _by_role(verifiers.splitlines()), topology.settings, state.State.parse(rest)
@@ -81,49 +84,53 @@ def ensure_roles(
     run: Callable[[str], str],
     prefixes: Sequence[str] = (*PATRONI_ROLES, *OWN_ROLES),
 ) -> bool:
-    """Give the roles that log in the passwords of .env; ``run`` runs SQL as the superuser."""
+    """Give the login roles their passwords from .env; ``run`` runs SQL as the superuser."""
     known = _verifiers(run)
-    orders = []
+    statements = []
     for prefix in prefixes:
         user, password = _credentials(topology.settings, prefix)
         if user in known and verifies(known[user], password):
             continue
         verb = "ALTER" if user in known else "CREATE"
-        orders.append(f"{verb} ROLE \"{user}\" LOGIN PASSWORD '{verifier(user, password)}';\n")
-    if orders:
-        run(UNSEEN + "".join(orders))
-    return bool(orders)
+        statements.append(f"{verb} ROLE \"{user}\" LOGIN PASSWORD '{verifier(user, password)}';\n")
+    if statements:
+        run(UNSEEN + "".join(statements))
+    return bool(statements)
 
 
 def may_enter(topology: Topology, leader: str, role: str) -> bool:
-    """Tell whether a role was already given a password."""
+    """Tell whether a role has LOGIN, which it receives with its first password."""
     return role in _verifiers(partial(run_sql, topology, leader))
 
 
 def give_password(topology: Topology, leader: str, role: str, password: str) -> None:
-    """Let a role log in with this password, and no other, from now on."""
-    order = f"ALTER ROLE {identifier(role)} LOGIN PASSWORD '{verifier(role, password)}';"
-    run_sql(topology, leader, UNSEEN + order)
+    """Enable LOGIN for a role and replace its password."""
+    statement = f"ALTER ROLE {identifier(role)} LOGIN PASSWORD '{verifier(role, password)}';"
+    run_sql(topology, leader, UNSEEN + statement)
 
 
 def make_second(topology: Topology, leader: str, role: str) -> str:
-    """Make a second account of an application, without a password yet; return its name.
+    """Create an application's second account, without a password, and return its name.
 
-    Whoever changes from one to the other owns and may do the same.
+    Its sessions act as the first role, so both accounts have the same objects and privileges.
     """
     name = suffixed(role, SECOND)
     second = identifier(name)
     rights = (
         f"GRANT {identifier(role)} TO {second}; ALTER ROLE {second} SET role = {literal(role)};"
     )
-    run_sql(topology, leader, _made(name) + rights + _same_settings(topology, leader, role, name))
+    run_sql(
+        topology,
+        leader,
+        _create_role_sql(name) + rights + _copy_settings_sql(topology, leader, role, name),
+    )
     return name
 
 
 def make_reader(topology: Topology, leader: str, database: str) -> str:
-    """Make the account that reads all of a database, without a password yet; return its name.
+    """Create a database's read-only account, without a password, and return its name.
 
-    Not by pg_read_all_data: it also reads everybody's password verifiers.
+    It does not use pg_read_all_data, which would also expose every password verifier.
     """
     owner = topology.settings.databases[database]
     name = suffixed(owner, READER)
@@ -134,14 +141,18 @@ def make_reader(topology: Topology, leader: str, database: str) -> str:
             f"PostgreSQL a déjà un rôle « {name} », fait par quelqu'un d'autre : renommez-le "
             "(ALTER ROLE … RENAME TO …)."
         )
-    run_sql(topology, leader, f"{_made(name)}COMMENT ON ROLE {identifier(name)} IS '{READS}';")
-    run_sql(topology, leader, _same_settings(topology, leader, owner, name))
+    run_sql(
+        topology,
+        leader,
+        f"{_create_role_sql(name)}COMMENT ON ROLE {identifier(name)} IS '{READS}';",
+    )
+    run_sql(topology, leader, _copy_settings_sql(topology, leader, owner, name))
     run_sql(topology, leader, declared.rights(owner, name, writes=False), database=database)
     return name
 
 
-def _same_settings(topology: Topology, leader: str, owner: str, account: str) -> str:
-    """Return SQL that gives an account those of the owner's settings that it has no value for."""
+def _copy_settings_sql(topology: Topology, leader: str, owner: str, account: str) -> str:
+    """Return SQL that copies to an account the owner's settings that it does not set itself."""
 
     def of(role: str) -> dict[str | None, dict[str, str]]:
         rows = json.loads(run_sql(topology, leader, role_settings.OF_ROLE.format(literal(role))))
@@ -154,10 +165,10 @@ def _same_settings(topology: Topology, leader: str, owner: str, account: str) ->
     )
 
 
-def _made(role: str) -> str:
-    """Return SQL that makes a role unless it is there."""
-    order = literal(f"CREATE ROLE {identifier(role)}")
-    return f"SELECT {order} WHERE to_regrole({literal(identifier(role))}) IS NULL \\gexec\n"
+def _create_role_sql(role: str) -> str:
+    """Return SQL that creates a role unless it exists."""
+    statement = literal(f"CREATE ROLE {identifier(role)}")
+    return f"SELECT {statement} WHERE to_regrole({literal(identifier(role))}) IS NULL \\gexec\n"
 
 
 def _verifiers(run: Callable[[str], str]) -> dict[str, str]:
@@ -165,7 +176,7 @@ def _verifiers(run: Callable[[str], str]) -> dict[str, str]:
 
 
 def _by_role(rows: Sequence[str]) -> dict[str, str]:
-    # Somebody's role may have a name with blanks; a verifier has none.
+    # A role name may contain spaces; a verifier cannot.
     return dict(row.rsplit(" ", 1) for row in rows if " " in row)
 
 
@@ -174,7 +185,7 @@ def _credentials(settings: Settings, prefix: str) -> tuple[str, str]:
 
 
 def verifier(user: str, password: str) -> str:
-    """Return a SCRAM-SHA-256 verifier with a random salt, as libpq makes it."""
+    """Return a SCRAM-SHA-256 verifier with a random salt, computed by libpq."""
     connection = pq.PGconn.connect_start(b"")
     made = connection.encrypt_password(password.encode(), user.encode(), b"scram-sha-256")
     return made.decode()

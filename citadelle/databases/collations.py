@@ -1,4 +1,4 @@
-"""Indexes of texts, rebuilt when ICU or the C library may sort otherwise than when they were."""
+"""Rebuild text indexes when a new version of ICU or libc may have changed the sort order."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from citadelle.model.cluster import Cluster
 Ask = Callable[[str, str], str]
 
 AT_ONCE = 4
-# One index of a large database.
+# The timeout of one call, long enough to rebuild an index of a large database.
 SECONDS = 7 * 24 * 3600
-# Whatever the database's own settings; the bounds on applications are not for this work.
+# Overrides the database's own settings: limits meant for applications must not stop this work.
 SESSION = """
 SET search_path = pg_catalog, pg_temp; SET temp_file_limit = -1; SET statement_timeout = 0;
 SET transaction_timeout = 0; SET lock_timeout = 0; SET default_transaction_read_only = off;
@@ -32,14 +32,14 @@ NAMED_CHANGED = """(k.collencoding IN (-1, pg_char_to_encoding(getdatabaseencodi
 CHANGED = f"""
 SELECT {DEFAULT_CHANGED} OR EXISTS (SELECT FROM pg_collation k WHERE {NAMED_CHANGED});
 """  # noqa: S608  # constants
-# Objects are named by their numbers: a name may hold anything, a line's end included. Each order is
-# built and run by psql, as the server quotes it.
+# Objects are identified by OID, because a name may contain any character, even a newline. The
+# server builds and quotes each statement, and psql runs it.
 LEFTOVERS = r"""
 SELECT format('DROP INDEX CONCURRENTLY %s', i.indexrelid::regclass)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' \gexec
 """
-# By a column, or by an expression or a predicate (their stored trees name the collations).
+# An index uses a collation in a column, an expression or a predicate (stored trees name it).
 INDEXES = f"""
 WITH changed AS MATERIALIZED (
   SELECT k.oid FROM pg_collation k WHERE CASE k.collprovider WHEN 'd' THEN {DEFAULT_CHANGED}
@@ -50,7 +50,7 @@ WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND n.nspname !~ '^pg_' AND x.
 AND ARRAY(SELECT oid FROM changed) && (x.indcollation::oid[] || ARRAY(
   SELECT m[1]::oid FROM regexp_matches(concat(x.indexprs, x.indpred), 'collid ([0-9]+)', 'g') m));
 """  # noqa: S608  # constants
-# While they serve; those of an exclusion constraint cannot.
+# Indexes are rebuilt concurrently, except those of exclusion constraints, which cannot be.
 REINDEX = r"""
 SELECT format('REINDEX INDEX %s %s', CASE WHEN indisexclusion THEN '' ELSE 'CONCURRENTLY' END,
   indexrelid::regclass) FROM pg_index WHERE indexrelid = {} \gexec
@@ -66,62 +66,63 @@ COMMIT;
 
 
 def on_primary(cluster: Cluster) -> Ask:
-    """Return what runs long SQL on the primary."""
+    """Return a function that runs long SQL statements on the primary."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     return lambda sql, name: postgres.run_sql(topology, leader, sql, database=name, seconds=SECONDS)
 
 
-def databases(ask: Ask) -> list[str]:
-    """Return those that can be entered."""
-    return list(json.loads(ask(DATABASES, "postgres")))
+def databases(run: Ask) -> list[str]:
+    """Return the databases that accept connections."""
+    return list(json.loads(run(DATABASES, "postgres")))
 
 
-def changed(ask: Ask) -> list[str]:
-    """Return the databases whose collations have another version than their indexes."""
-    names = databases(ask)
+def changed(run: Ask) -> list[str]:
+    """Return the databases whose recorded collation versions differ from the library's."""
+    names = databases(run)
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        said = pool.map(partial(ask, SESSION + CHANGED), names)
-    return [name for name, answer in zip(names, said, strict=True) if answer.strip() == "t"]
+        answers = pool.map(partial(run, SESSION + CHANGED), names)
+    return [name for name, answer in zip(names, answers, strict=True) if answer.strip() == "t"]
 
 
-def ensure(ask: Ask, steps: Steps) -> None:
-    """Rebuild what must be, in every database; CitadelleError when an index cannot be."""
-    if names := changed(ask):
-        with steps.step("Index de textes refaits : ICU ou la libc a changé") as tell:
-            failed = [reason for name in names for reason in rebuild(ask, name, tell)]
+def ensure(run: Ask, steps: Steps) -> None:
+    """Rebuild the affected indexes in every database; raise CitadelleError if one fails."""
+    if names := changed(run):
+        with steps.step("Index de textes refaits : ICU ou la libc a changé") as report:
+            failed = [reason for name in names for reason in rebuild(run, name, report)]
             refuse(failed, "invoke up")
 
 
 def rebuild(
-    ask: Ask, database: str, tell: Callable[[str], None], *, upgraded: bool = False
+    run: Ask, database: str, report: Callable[[str], None], *, upgraded: bool = False
 ) -> list[str]:
-    """Rebuild a database's indexes, then record the new versions; return what was refused.
+    """Rebuild a database's indexes and return the errors; if none, record the new versions.
 
-    Once ``upgraded``, named collations have lost the version that their indexes were built with.
+    Pass ``upgraded`` after pg_upgrade, which loses the version of named collations that the indexes
+    were built with.
     """
-    ask(SESSION + LEFTOVERS, database)
-    indexes = [int(oid) for oid in ask(SESSION + INDEXES.format(upgraded), database).split()]
+    run(SESSION + LEFTOVERS, database)
+    indexes = [int(oid) for oid in run(SESSION + INDEXES.format(upgraded), database).split()]
     failed = []
     for done, oid in enumerate(indexes):
-        tell(f"{done} index sur {len(indexes)}")
-        for reason in refused(ask, database, [REINDEX.format(oid)]):
-            name = ask(f"{SESSION} SELECT {oid}::regclass;", database).strip()
+        report(f"{done} index sur {len(indexes)}")
+        for reason in refused(run, database, [REINDEX.format(oid)]):
+            name = run(f"{SESSION} SELECT {oid}::regclass;", database).strip()
             failed.append(f"{reason} (index {name})")
-    ask(SESSION + (LEFTOVERS if failed else REFRESH), database)
+    run(SESSION + (LEFTOVERS if failed else REFRESH), database)
     return failed
 
 
-def refused(ask: Ask, database: str, orders: Iterable[str]) -> Iterator[str]:
-    """Give each order, and yield the refusals."""
-    for order in orders:
+def refused(run: Ask, database: str, statements: Iterable[str]) -> Iterator[str]:
+    """Run each statement, and yield a message for each one that fails."""
+    for statement in statements:
         try:
-            ask(SESSION + order, database)
+            run(SESSION + statement, database)
         except CitadelleError as error:
             yield f"{database} : {str(error).rpartition('ERROR: ')[2].strip().splitlines()[0]}"
 
 
 def refuse(failed: list[str], command: str) -> None:
-    """Raise CitadelleError for indexes that are still in the old order."""
+    """Raise CitadelleError if some indexes could not be rebuilt."""
     if failed:
         raise CitadelleError(
             "Des index de textes n'ont pas pu être refaits : une recherche peut y manquer des "

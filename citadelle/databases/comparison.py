@@ -1,4 +1,4 @@
-"""What a database has at its source and not here, or has otherwise; in French. Pure."""
+"""Compare a copied database with its source, and describe the differences in French. Pure."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from dataclasses import dataclass, field
 from citadelle.base.numbers import count, quantity
 from citadelle.model.parsing import locales
 
-# Names on one line, which then gives their number.
+# A message lists at most this many names, then gives their total.
 NAMED = 20
 EVERYBODY = ""
 
 
 @dataclass
 class Inventory:
-    """One database. ``options`` are CREATE DATABASE's; what a source does not say is absent."""
+    """The description of a database. ``options`` are the CREATE DATABASE options, if known."""
 
     options: dict[str, str] = field(default_factory=dict)
-    # With their owners.
+    # Maps each object to its owner.
     objects: dict[str, str] = field(default_factory=dict)
-    # Who, and what.
+    # Pairs of a grantee and a privilege.
     rights: set[tuple[str, str]] = field(default_factory=set)
-    # By role.
+    # Maps each role to its settings.
     settings: dict[str, dict[str, str]] = field(default_factory=dict)
     rows: dict[str, int] = field(default_factory=dict)
 
     def settings_of(self, role: str) -> dict[str, str]:
-        """Return those of a role's sessions."""
+        """Return the settings in effect in a role's sessions."""
         return self.settings.get(EVERYBODY, {}) | self.settings.get(role, {})
 
 
 def order(options: Mapping[str, str]) -> dict[str, str]:
-    """Return a database's encoding, sort order and character classes, each in one spelling."""
+    """Return a database's encoding, sort order and character classes, in normalized form."""
     encoding, provider = options.get("ENCODING", ""), options.get("LOCALE_PROVIDER", "libc")
     collate, ctype = (
         options.get(key, options.get("LOCALE", "")) for key in ("LC_COLLATE", "LC_CTYPE")
@@ -47,7 +47,7 @@ def order(options: Mapping[str, str]) -> dict[str, str]:
 
 
 def substitutions(source: Mapping[str, str], result: Mapping[str, str]) -> Iterator[str]:
-    """Yield what `order` has otherwise, or what the source does not say."""
+    """Yield the encoding and locale differences, or a notice that the source states none."""
     before, after = order(source), order(result)
     if not before:
         taken = ", ".join(after.values())
@@ -58,7 +58,7 @@ def substitutions(source: Mapping[str, str], result: Mapping[str, str]) -> Itera
 
 
 def collations(names: Iterable[str], encoding: str) -> Iterator[str]:
-    """Yield those of a source that ICU stands for here."""
+    """Yield a message for each collation of the source that an ICU collation replaces here."""
     for name in sorted(names):
         if (here := locales.collation(name, encoding)) != name and not locales.libc(name, encoding):
             yield f"Collation : {here} au lieu de {name}."
@@ -67,7 +67,11 @@ def collations(names: Iterable[str], encoding: str) -> Iterator[str]:
 def differences(
     source: Inventory, result: Inventory, application: tuple[str, str], ours: Collection[str] = ()
 ) -> Iterator[str]:
-    """Yield them all. ``application`` is its role there, then here; ``ours`` are left out."""
+    """Yield every difference between a database and its source.
+
+    ``application`` is the application's role at the source, then here. The privileges of the roles
+    in ``ours`` are ignored.
+    """
     yield from substitutions(source.options, result.options)
     if absent := source.objects.keys() - result.objects.keys():
         yield f"Absents ici : {_listed(absent)}."
@@ -106,6 +110,6 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def verdict(found: Collection[str]) -> str:
-    """Return what a transfer ends with."""
+    """Return the summary that is printed at the end of a transfer."""
     head = "Comparée à sa source (objets, lignes, encodage, tri, réglages, droits)"
     return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))

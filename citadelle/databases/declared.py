@@ -1,4 +1,4 @@
-"""Databases, roles and slots brought to what is declared, on the primary. Nothing is dropped."""
+"""Reconcile the primary's databases, roles and slots with their declaration. Nothing is dropped."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 TRIED = "DATABASE template1"
-# For a cluster that is older than the image's locales: its template0 has none of them.
+# A cluster created before the image had these locales lacks their collations in template0.
 COLLATIONS = """
 SELECT pg_import_system_collations('pg_catalog')
 WHERE NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'fr_FR.utf8');
@@ -37,14 +37,14 @@ WHERE NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'fr_FR.utf8');
 
 
 def look(topology: Topology, leader: str) -> State:
-    """Return what the primary has."""
+    """Return the primary's current databases, roles and slots."""
     return State.parse(run_sql(topology, leader, state.QUERY))
 
 
 def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
-    """Raise CitadelleError, with each line at fault, for what PostgreSQL would refuse.
+    """Raise CitadelleError, naming each line at fault, for declarations that PostgreSQL rejects.
 
-    Nothing is changed. With ``new_image``, extensions are not judged: the next image may have them.
+    Nothing is changed. With ``new_image``, extensions are not checked: that image may have them.
     """
     s, found = topology.settings, look(topology, leader)
     problems = [*state.conflicts(s, found)]
@@ -59,9 +59,9 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
             if e.name not in known
         ]
     trials: dict[Database | Role, str] = {
-        **{one: _trial(one, new=one.name not in found.databases) for one in databases},
+        **{one: _trial_sql(one, new=one.name not in found.databases) for one in databases},
         **{
-            r: _settings(TRIED, r.settings, ())
+            r: _settings_sql(TRIED, r.settings, ())
             for r in s.catalog.roles
             if r.group or (ROLE, r.name) in changed
         },
@@ -71,29 +71,29 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
             try:
                 run_sql(topology, leader, f"BEGIN;\n{trial}ROLLBACK;")
             except CitadelleError as error:
-                problems.append(_refused(one, error))
+                problems.append(_rejection(one, error))
     if problems:
         raise CitadelleError("\n".join(problems))
 
 
-def _trial(one: Database, *, new: bool) -> str:
-    sql = _settings(TRIED, one.settings, ())
+def _trial_sql(one: Database, *, new: bool) -> str:
+    sql = _settings_sql(TRIED, one.settings, ())
     if new and one.locale not in ("", "C", "C.UTF-8"):
         sql += "SET LOCAL icu_validation_level = error; CREATE SCHEMA IF NOT EXISTS citadelle;\n"
         sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
     return sql
 
 
-def _refused(one: Database | Role, error: CitadelleError) -> str:
+def _rejection(one: Database | Role, error: CitadelleError) -> str:
     reason = str(error).partition("ERROR:")[2].partition("CONTEXT:")[0] or str(error)
     return refusal(one.line, f"PostgreSQL refuse « {one.name} » : {' '.join(reason.split())}")
 
 
-def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda _: None) -> bool:
-    """Write what differs; return whether anything did. What needs a restart first is left.
+def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
+    """Apply the differences, except those that await a restart; return whether there were any.
 
     Raises:
-        CitadelleError: for the databases that PostgreSQL refused, once the others are done.
+        CitadelleError: for the databases that PostgreSQL rejected, after the others are done.
     """
     s, found = topology.settings, look(topology, leader)
     if not (differences := {one.key: one for one in state.differences(topology, found)}):
@@ -106,42 +106,44 @@ def ensure(topology: Topology, leader: str, tell: Callable[[str], None] = lambda
     roles = [*(role.name for role in s.catalog.roles), *holders]
     run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
     for one in databases:
-        tell(one.name)
+        report(one.name)
         try:
             before = differences[DATABASE, one.name].before
-            _database(topology, leader, one, before, new=one.name not in found.databases)
+            _apply_database(topology, leader, one, before, new=one.name not in found.databases)
         except CitadelleError as error:
-            problems.append(_refused(one, error))
-    settings = (_role_settings(s, one, found.roles) for one in differences.values())
-    run("".join((*settings, *_others(differences.values(), record=not problems))))
+            problems.append(_rejection(one, error))
+    settings = (_role_settings_sql(s, one, found.roles) for one in differences.values())
+    run("".join((*settings, *_roles_sql(differences.values(), record=not problems))))
     for one in s.catalog.databases if found.logical and not problems else ():
         for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
-            tell(f"slot {slot.name}")
-            _slot(topology, leader, slot, differences[SLOT, slot.name], slot.name in found.slots)
+            report(f"slot {slot.name}")
+            _apply_slot(
+                topology, leader, slot, differences[SLOT, slot.name], slot.name in found.slots
+            )
     if problems:
         raise CitadelleError("\n".join(problems))
     return True
 
 
 def again(topology: Topology, leader: str, one: Database) -> None:
-    """Set up one database that has been replaced, whatever else differs or is in conflict."""
+    """Reapply the declaration of a replaced database, ignoring other differences and conflicts."""
     s, found = topology.settings, look(topology, leader)
     holders = {*state.holders(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
-    _database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
+    _apply_database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
 
 
-def _slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
+def _apply_slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
     if unread := not there or one.before == state.CREATING:
-        run_sql(topology, leader, _recorded(one.key, state.CREATING))
+        run_sql(topology, leader, _record_sql(one.key, state.CREATING))
     slots.create(topology, leader, one.now["database"], slot, unread=unread)
-    run_sql(topology, leader, _recorded(one.key, one.now))
+    run_sql(topology, leader, _record_sql(one.key, one.now))
 
 
 def creation(s: Settings, one: Database) -> str:
-    """Return SQL that makes a database, empty and closed to all.
+    """Return SQL that creates an empty database, with no privilege for PUBLIC.
 
-    A language sorts by ICU, whose version is noted: `invoke doctor` says when it changes.
+    A language locale sorts with ICU, whose version is recorded: `invoke doctor` reports a change.
     """
     encoding = one.encoding or "UTF8"
     locale = one.locale or s.app_locale
@@ -161,14 +163,16 @@ def creation(s: Settings, one: Database) -> str:
     )
 
 
-def _database(topology: Topology, leader: str, one: Database, before: Spec, *, new: bool) -> None:
+def _apply_database(
+    topology: Topology, leader: str, one: Database, before: Spec, *, new: bool
+) -> None:
     s, key = topology.settings, (DATABASE, one.name)
     inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
     if new:
-        sql = creation(s, one) + _recorded(key, {"owner": one.owner})
+        sql = creation(s, one) + _record_sql(key, {"owner": one.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     former = [name for name, _ in before.get("settings", ())]
-    settings = _settings(f"DATABASE {identifier(one.name)}", one.settings, former)
+    settings = _settings_sql(f"DATABASE {identifier(one.name)}", one.settings, former)
     accounts = s.catalog.accounts(Role(one.owner))
     settings += role_settings.overridden(accounts, _changed(before, one.settings), one.name)
     sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
@@ -179,7 +183,7 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
         sql += render.template("postgresql/dba.sql.j2", d=one)
     oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
     if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
-        if not _possible(topology, leader, wanted):
+        if not _can_install(topology, leader, wanted):
             return
         there = extensions.create(topology, leader, one.name, one.owner, wanted)
         for moved in (e for e in wanted if e.schema not in ("", there[e.name])):
@@ -188,11 +192,11 @@ def _database(topology: Topology, leader: str, one: Database, before: Spec, *, n
         relay = topology.address("import", "pg")
         inside(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
     spec = state.spec(topology, one, int(oid.split()[-1]))
-    run_sql(topology, leader, _recorded(key, spec))
+    run_sql(topology, leader, _record_sql(key, spec))
 
 
-def _possible(topology: Topology, leader: str, wanted: Iterable[Extension]) -> bool:
-    """Tell whether the primary has the image, and has started with the settings, that they need."""
+def _can_install(topology: Topology, leader: str, wanted: Iterable[Extension]) -> bool:
+    """Tell whether the primary runs with the image and the settings that these extensions need."""
     names = {one.name for one in wanted}
     if not names <= {*extensions.available(topology, leader)}:
         return False
@@ -205,51 +209,53 @@ def _possible(topology: Topology, leader: str, wanted: Iterable[Extension]) -> b
 
 
 def rights(owner: str, role: str, *, writes: bool) -> str:
-    """Return SQL that lets a role read, or write, all that an owner has and will have."""
+    """Return SQL that lets a role read, or also write, an owner's present and future objects."""
     return render.template("postgresql/droits.sql.j2", owner=owner, role=role, writes=writes)
 
 
 def granted(owner: str, role: str, profile: Profile) -> str:
-    """Return SQL that gives a role a profile's rights in the current database."""
+    """Return SQL that grants a role the privileges of a profile in the current database."""
     if profile is not Profile.CONNECT:
         return rights(owner, role, writes=profile is Profile.WRITE)
     order = "'GRANT CONNECT, TEMPORARY ON DATABASE %I TO %I'"
     return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n"
 
 
-def _settings(whose: str, settings: Pairs, former: Iterable[str]) -> str:
-    sql = "".join(f"ALTER {whose} RESET {identifier(name)};\n" for name in former)
-    return sql + "".join(f"ALTER {whose} {role_settings.assignment(*one)}" for one in settings)
+def _settings_sql(target: str, settings: Pairs, former: Iterable[str]) -> str:
+    sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in former)
+    return sql + "".join(f"ALTER {target} {role_settings.assignment(*one)}" for one in settings)
 
 
 def _changed(before: Spec, settings: Pairs) -> list[str]:
-    """Return the settings that the operator has changed; none of a first declaration."""
+    """Return the names of the settings that the operator changed; none on a first declaration."""
     known = dict(before.get("settings", ()))
     return [name for name, value in settings if "sql" in before and known.get(name) != value]
 
 
-def _role_settings(s: Settings, one: Difference, there: Collection[str]) -> str:
-    """Return SQL that sets them, for an owner's other accounts too."""
+def _role_settings_sql(s: Settings, one: Difference, there: Collection[str]) -> str:
+    """Return SQL that applies a role's settings, to its second and read-only accounts too."""
     role, former = one.key[1], [name for name, _ in one.before.get("settings", ())]
     accounts = {role, *(name for name in s.catalog.accounts(Role(role)) if name in there)}
     orders = (
-        _settings(f"ROLE {identifier(n)}", one.now.get("settings", ()), former) for n in accounts
+        _settings_sql(f"ROLE {identifier(n)}", one.now.get("settings", ()), former)
+        for n in accounts
     )
     hiding = role_settings.overridden(accounts, _changed(one.before, one.now.get("settings", ())))
     return f"BEGIN;\n{''.join(orders)}{hiding}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
 
 
-def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:
-    """Yield the SQL of roles, and of what is no longer declared.
+def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:
+    """Yield SQL that updates the roles and forgets what is no longer declared.
 
-    Without ``record``, a database may be missing: who acts as its owner is gone through again.
+    Without ``record``, a database may be missing, so the roles are recorded as incomplete: the next
+    run processes again those that act as its owner.
     """
     for one in differences:
         if one.key[0] == ROLE and one.now:
             now, before = defaultdict(str, one.now), defaultdict(str, one.before)
             values = {"role": one.key[1], "now": now, "before": before}
             yield render.template("postgresql/role.sql.j2", **values)
-            # Even for a NOINHERIT role, which could not connect otherwise.
+            # A NOINHERIT role must inherit this membership too, or it could not connect.
             yield from (
                 f"GRANT {identifier(name)} TO {identifier(one.key[1])} WITH INHERIT TRUE;\n"
                 for name in now["member_of"]
@@ -257,12 +263,12 @@ def _others(differences: Iterable[Difference], *, record: bool) -> Iterator[str]
             )
             if {"ldap", "dba"} & {*one.now, *one.before}:
                 yield render.template("postgresql/personne.sql.j2", **values, powers=DBA_POWERS)
-            yield _recorded(one.key, one.now if record else one.now | {"sql": ""})
+            yield _record_sql(one.key, one.now if record else one.now | {"sql": ""})
         elif not one.now:
             yield forgetting(one.key)
 
 
-def _recorded(key: Key, spec: Spec) -> str:
+def _record_sql(key: Key, spec: Spec) -> str:
     row = ", ".join(map(literal, (*key, json.dumps(spec))))
     return (
         f"INSERT INTO citadelle.declared VALUES ({row}) "  # noqa: S608  # literals
@@ -271,7 +277,7 @@ def _recorded(key: Key, spec: Spec) -> str:
 
 
 def forgetting(key: Key) -> str:
-    """Return SQL after which a database or a slot that is absent has not vanished: it is made."""
+    """Return SQL that deletes a record, so that an absent database or slot may be created again."""
     return (
         f"DELETE FROM citadelle.declared WHERE (kind, name) = ({', '.join(map(literal, key))});\n"  # noqa: S608  # literals
     )

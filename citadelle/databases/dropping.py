@@ -1,4 +1,4 @@
-"""A database dropped, with its slots and the roles that were there for it alone."""
+"""Drop a database, its logical slots and the roles that served only that database."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER, SECOND
 from citadelle.model.topology import Topology
 
-# Whose a database was is noted first: once it is neither declared nor there, nothing else says so.
+# The owners are recorded first: once the database is undeclared and dropped, nothing names them.
 NOTED = """
 SET client_min_messages = warning;
 CREATE TABLE IF NOT EXISTS citadelle.dropping (name text, owner text, PRIMARY KEY (name, owner));
@@ -39,8 +39,8 @@ SELECT json_build_object(
 SELECT format('SELECT json_agg(owner) FROM citadelle.dropping WHERE name = %L', {name})
 WHERE to_regclass('citadelle.dropping') IS NOT NULL \gexec
 """
-# Those that nothing names outside of this database, each with its groups; but for the groups that
-# came with a dump, which enter no database.
+# Selects the roles that nothing outside this database depends on, each with its groups. Undeclared
+# groups that came with a dump are left out, because they give access to no database.
 UNUSED = """
 SELECT coalesce(json_object_agg(rolname, ARRAY(
   SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid
@@ -55,10 +55,10 @@ AND NOT EXISTS (SELECT FROM pg_shdepend s WHERE refobjid = r.oid AND NOT EXISTS 
 
 @dataclass(frozen=True)
 class DropPlan:
-    """A database before it is dropped.
+    """What dropping a database involves.
 
-    No ``size`` when it is not there; ``applied`` while the cluster's files may still name it;
-    ``begun`` when an earlier command did not finish.
+    ``size`` is None if the database does not exist. ``applied`` is true while the cluster's files
+    may still name it, and ``begun`` if an earlier drop was interrupted.
     """
 
     name: str
@@ -72,7 +72,7 @@ class DropPlan:
 
 
 def look(topology: Topology, leader: str, name: str) -> DropPlan:
-    """Return what would go; CitadelleError when there is nothing, or something holds it."""
+    """Return the drop plan; raise CitadelleError if the database is unknown or in use."""
     s, found = topology.settings, declared.look(topology, leader)
     first, _, second = run_sql(topology, leader, LOOK.format(name=literal(name))).partition("\n")
     there, noted = json.loads(first), json.loads(second.strip() or "[]")
@@ -85,7 +85,7 @@ def look(topology: Topology, leader: str, name: str) -> DropPlan:
     owners |= {*noted, s.databases.get(name), found.applied.get((DATABASE, name), {}).get("owner")}
     own = [slot for slot, one in found.slots.items() if one["database"] == name]
     known = {*filter(None, owners)}
-    # The former state of a database has the profiles of another name.
+    # The previous state of a database, kept under another name, has the original's group roles.
     holders = {*there["holders"], *map(Database(name).holder, SHARED)}
     return DropPlan(
         name, there["size"], there["sessions"], own, known, holders, applied, bool(noted)
@@ -93,7 +93,7 @@ def look(topology: Topology, leader: str, name: str) -> DropPlan:
 
 
 def roles_of(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], list[str]]:
-    """Return its roles, and those that go with it; ``topology`` no longer declares it."""
+    """Return the database's roles, and those to drop; ``topology`` no longer declares it."""
     catalog = topology.settings.catalog
     serving = {role.name for role in catalog.roles}
     serving |= {other.holder(profile) for other in catalog.databases for profile in Profile}
@@ -112,7 +112,7 @@ def roles_of(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str],
 
 
 def without_access(groups: Mapping[str, Collection[str]]) -> list[str]:
-    """Return those of these roles that are members of no role that stays."""
+    """Return the roles that can be dropped: those that are members of no role that stays."""
     going = {*groups}
     while staying := {role for role in going if not going.issuperset(groups[role])}:
         going -= staying
@@ -120,19 +120,19 @@ def without_access(groups: Mapping[str, Collection[str]]) -> list[str]:
 
 
 def begin(topology: Topology, leader: str, one: DropPlan) -> None:
-    """Note what :func:`finish` will need, should this command be killed."""
+    """Record what :func:`finish` needs, in case this command is killed."""
     rows = ", ".join(f"({literal(one.name)}, {literal(owner)})" for owner in ("", *one.owners))
     sql = f"{NOTED}INSERT INTO citadelle.dropping VALUES {rows} ON CONFLICT DO NOTHING;"  # noqa: S608  # literals
     run_sql(topology, leader, sql)
 
 
 def finish(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], list[str]]:
-    """Drop a database that is no longer declared; return the roles that went, and those left."""
+    """Drop a database that is no longer declared; return the roles dropped, and those kept."""
     before = declared.look(topology, leader).roles.keys()
     for slot in one.slots:
         slots.drop(topology, leader, slot)
-    order = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
-    run_sql(topology, leader, order, seconds=CHECKPOINT_SECONDS)
+    statement = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
+    run_sql(topology, leader, statement, seconds=CHECKPOINT_SECONDS)
     roles, unused = roles_of(topology, leader, one)
     keys = [(DATABASE, one.name), *((SLOT, slot) for slot in one.slots)]
     sql = "".join(f"DROP ROLE {identifier(role)};\n" for role in unused)

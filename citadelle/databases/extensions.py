@@ -1,4 +1,4 @@
-"""Extensions in an application's database, where it expects them."""
+"""Install extensions in an application's database, in the schemas where it expects them."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from citadelle.model.catalog import Extension
 from citadelle.model.topology import Topology
 
 TEMPLATE = "postgresql/extension.sql.j2"
-# Definitions of the database wait so long, at most, behind its open transactions.
+# The longest time that DDL waits behind the database's open transactions.
 WAIT_SECONDS = 60
-# PostGIS takes seconds; a loaded machine, many times that.
+# PostGIS takes seconds to install, and many times longer on a busy machine.
 SECONDS = 900
-# Neither Citadelle's own, nor dblink, which connects anybody to anywhere.
+# Excludes pgaudit, which Citadelle manages, and dblink, which lets anybody connect anywhere.
 AVAILABLE = "SELECT name FROM pg_available_extensions WHERE name NOT IN ('dblink', 'pgaudit')"
 INSTALLED = """
 SELECT json_object_agg(extname, nspname)
 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace;
 """
-# Each extension with each library that its functions are in.
+# Selects each extension with each shared library that contains its functions.
 LIBRARIES = r"""
 SELECT coalesce(jsonb_agg(
   DISTINCT ARRAY[extname::text, regexp_replace(probin, '.*/|\.so$', '', 'g')]), '[]')
@@ -35,36 +35,36 @@ JOIN pg_extension e ON e.oid = refobjid WHERE probin IS NOT NULL;
 
 
 def available(topology: Topology, leader: str) -> list[str]:
-    """Return those that the image has."""
+    """Return the extensions that the primary's image offers."""
     return run_sql(topology, leader, f"{AVAILABLE} ORDER BY 1;").split()
 
 
 def installed(topology: Topology, leader: str, database: str) -> dict[str, str]:
-    """Return those of a database, each with its schema."""
+    """Return a database's extensions, each with its schema."""
     return json.loads(run_sql(topology, leader, INSTALLED, database=database).strip() or "{}")  # type: ignore[no-any-return]  # as selected
 
 
 def create(
     topology: Topology, leader: str, database: str, owner: str, wanted: Sequence[Extension]
 ) -> dict[str, str]:
-    """Create those that a database lacks, with what they require; return all that it has then.
+    """Create the missing extensions and their dependencies; return all those now installed.
 
-    One that is there already stays in its schema.
+    An extension that is already installed stays in its schema.
 
     Raises:
-        CitadelleError: with PostgreSQL's reason; none is created then.
+        CitadelleError: with PostgreSQL's reason; no extension is created then.
     """
     there = installed(topology, leader, database)
     if not (missing := [one for one in wanted if one.name not in there]):
         return there
-    missing.sort(key=lambda one: not one.schema)  # else it might come as another's dependency
+    missing.sort(key=lambda one: not one.schema)  # or CASCADE could create it in another schema
     sql = render.template(TEMPLATE, extensions=missing, owner=owner, update=0, seconds=WAIT_SECONDS)
     run_sql(topology, leader, sql, database=database, seconds=SECONDS)
     return installed(topology, leader, database)
 
 
 def update_sql(oid: int) -> str:
-    """Return SQL that brings one to the version of the image."""
+    """Return SQL that updates an extension to the version in the image."""
     return render.template(TEMPLATE, extensions=(), update=oid, seconds=WAIT_SECONDS)
 
 
@@ -74,13 +74,13 @@ def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
     lost = libraries.names(topology.there(running, leader), topology.settings.pg_major)
     lost -= libraries.names(images.name(new, "pg"), new.settings.pg_major)
 
-    def ask(sql: str, database: str) -> str:
+    def run(sql: str, database: str) -> str:
         return run_sql(topology, leader, collations.SESSION + sql, database=database)
 
     used = [
         printable(f"{library} (extension {extension}, base {database})")
-        for database in (collations.databases(ask) if lost else ())
-        for extension, library in json.loads(ask(LIBRARIES, database))
+        for database in (collations.databases(run) if lost else ())
+        for extension, library in json.loads(run(LIBRARIES, database))
         if library in lost
     ]
     if used:

@@ -1,4 +1,4 @@
-"""Every database at one look: size, accounts, connections, addresses."""
+"""List the databases with their size, accounts, connections and connection URLs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SELECT jsonb_build_array(
       'expires', nullif(rolvaliduntil, 'infinity'))) FROM pg_roles));
 """
 ABSENT = dict.fromkeys(("size_bytes", "encoding", "locale", "connections"))
-# The service, and the end of the pooler's entry.
+# For each way to connect: its service, and the suffix of the database name in PgBouncer.
 WAYS = {
     "session": ("pooled", "_session"),
     "pooled": ("pooled", ""),
@@ -36,7 +36,7 @@ WAYS = {
 
 
 def look(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return the stable interface documented in docs/bases.md, by name."""
+    """Return the databases sorted by name, in the stable format documented in docs/bases.md."""
     s, leader = cluster.settings, Patroni(cluster).require_leader()
     sql = f"SET timezone = {quoting.literal(s.time_zone)};{QUERY}"
     there, roles = json.loads(run_sql(cluster.topology, leader, sql))
@@ -66,7 +66,7 @@ def look(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 def addresses(cluster: Cluster, name: str, role: str) -> dict[str, dict[str, str]]:
-    """Return each way to a database: for libpq, for a parser that takes one host, for JDBC."""
+    """Return a database's URLs by endpoint: for libpq, for single-host parsers and for JDBC."""
     topology, user, found = cluster.topology, quote(role, safe=""), {}
     tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"
     for way, (service, suffix) in WAYS.items():

@@ -1,4 +1,4 @@
-"""The settings that an application's sessions had at the source, given to its role here."""
+"""Carry the session settings of an application's role from its source server to this cluster."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import LISTS, identifier, listed, literal, suffixed, unlisted
 from citadelle.model.parsing.variables import READER, SECOND
 
-# Only what any role may set for itself. The comparison names what PostgreSQL refuses.
+# Applies only settings that any role may set itself. The comparison reports the rejected ones.
 GUARDED = """BEGIN
   IF coalesce((SELECT context = 'user' FROM pg_settings WHERE lower(name) = {name}), {custom}) THEN
     {order}
   END IF;
 EXCEPTION WHEN OTHERS THEN NULL; END"""
-# Until its library is loaded, PostgreSQL cannot tell that one is for superusers.
+# These are skipped: until a library is loaded, PostgreSQL cannot tell that a setting needs a
+# superuser.
 LIBRARIES = (
     r"(postgis|pl(perl|python|tcl|v8|r|sh|lua)\w*|plpgsql|auto_explain|pg(?!_trgm|rst)\w+|anon)\."
 )
-# A role's own, and those that it has in one database.
+# Selects a role's global settings and its per-database settings.
 OF_ROLE = """
 SELECT coalesce(json_agg(json_build_array(datname, setconfig)), '[]')
 FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase
@@ -35,19 +36,19 @@ WHERE rolname = {} {} \gexec
 
 
 def parsed(setconfig: Collection[str]) -> dict[str, str]:
-    """Return pg_db_role_setting's, spelt as those of a dump."""
+    """Parse pg_db_role_setting.setconfig, normalizing the values like those of a dump."""
     pairs = (one.partition("=") for one in setconfig)
     return {n.lower(): listed(unlisted(v)) if n in LISTS else v for n, _, v in pairs}
 
 
 def assignment(name: str, value: str) -> str:
-    """Return the end of an ALTER ROLE or ALTER DATABASE."""
+    """Return the SET clause of an ALTER ROLE or ALTER DATABASE."""
     items = unlisted(value) if name in LISTS else [value]
     return f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"
 
 
 def portable(settings: Mapping[str, str], encoding: str = "") -> dict[str, str]:
-    """Return those of another server that may be set here, with the image's locales."""
+    """Return another server's settings that may be set here, mapped to the image's locales."""
     return {
         name: here
         for name, value in settings.items()
@@ -63,7 +64,7 @@ def _locale(value: str, encoding: str) -> str:
 
 
 def overridden(roles: Collection[str], names: Collection[str], database: str = "") -> str:
-    """Return SQL that resets what roles have in a database, or in any: it hides a new value."""
+    """Return SQL that resets the roles' per-database values, which would override a new value."""
     where = f"AND datname = {literal(database)}" if database else ""
     return "".join(
         HIDING.format(literal(name), literal(role), where) for role in roles for name in names
@@ -71,7 +72,7 @@ def overridden(roles: Collection[str], names: Collection[str], database: str = "
 
 
 def given(role: str, database: str | None, settings: Mapping[str, str]) -> str:
-    """Return SQL that gives a role, if it exists, somebody else's settings."""
+    """Return SQL that applies settings from elsewhere to a role, if that role exists."""
     whom = f"ALTER ROLE {identifier(role)} "
     whom += f"IN DATABASE {identifier(database)} " if database else ""
     blocks = (
@@ -82,7 +83,7 @@ def given(role: str, database: str | None, settings: Mapping[str, str]) -> str:
 
 
 def application(source: Inventory, roles: Collection[str], *likely: str) -> str:
-    """Return which of some roles the application had at the source; nothing if none stands out."""
+    """Return the role that the application used at the source, or "" if that is ambiguous."""
     at_home = [role for role in roles if f"SCHEMA {role}" in source.objects]
     named = [role for role in likely if role in roles][:1]
     return next((found[0] for found in (named, at_home, [*roles]) if len(found) == 1), "")
@@ -91,9 +92,10 @@ def application(source: Inventory, roles: Collection[str], *likely: str) -> str:
 def carried(
     source: Inventory, former: str, owner: str, database: str, declared: Collection[str]
 ) -> str:
-    """Return SQL that gives the owner's accounts those of the ``former`` role's sessions.
+    """Return SQL that gives the owner's accounts the session settings of the ``former`` role.
 
-    The ``declared`` ones are the database's already. The schema that was "$user" stays in the path.
+    The ``declared`` settings are already set on the database. The schema that "$user" stood for
+    stays in the search path.
     """
     own, before = source.settings.get(former, {}) if former else {}, source.settings_of(former)
     found = {name: value for name, value in before.items() if name in own or name not in declared}

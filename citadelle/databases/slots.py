@@ -1,4 +1,4 @@
-"""Logical slots that survive a failover: standbys have their copies (PostgreSQL manual, 47.2.3)."""
+"""Manage logical failover slots, which standbys synchronize (PostgreSQL manual, 47.2.3)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WHERE failover AND NOT temporary AND invalidation_reason IS NULL
 # The reload wakes the standby's worker, which sleeps up to 30 s between two copies.
 WAKE = "SELECT WHERE NOT pg_reload_conf();"
 COPIED = f"{WAKE} {USABLE} AND synced;"
-# Lets a slot advance over an idle cluster.
+# Lets a slot advance when the cluster is idle.
 SNAPSHOT = "SELECT WHERE pg_log_standby_snapshot() IS NULL;"
 DESCRIBED = """
 SELECT format('Slot %s (base %s) : %s', slot_name, database, CASE
@@ -35,9 +35,9 @@ FROM pg_replication_slots WHERE slot_name = {};
 
 
 def create(topology: Topology, leader: str, database: str, slot: Slot, *, unread: bool) -> None:
-    """Make one unless it is there; return once the standby that would succeed has its copy.
+    """Create a slot unless it exists, and wait until the synchronous standbys have their copy.
 
-    One that is ``unread`` may be advanced meanwhile: nobody counts on what it has.
+    An ``unread`` slot may be advanced meanwhile, because no consumer depends on its position.
     """
     inside = partial(run_sql, topology, leader, database=database, seconds=CHECKPOINT_SECONDS)
     name = literal(slot.name)
@@ -50,7 +50,7 @@ def create(topology: Topology, leader: str, database: str, slot: Slot, *, unread
 
     def missing() -> str | None:
         nodes = run_sql(topology, leader, SYNCHRONOUS).split()
-        if late := [node for node in nodes if _lacks(topology, node, [slot.name])]:
+        if late := [node for node in nodes if _unsynced(topology, node, [slot.name])]:
             inside(SNAPSHOT + (advance if unread else ""))
         return f"pas encore sur {', '.join(late)}" if late else None
 
@@ -59,14 +59,14 @@ def create(topology: Topology, leader: str, database: str, slot: Slot, *, unread
 
 
 def await_copies(topology: Topology, leader: str, candidate: str) -> None:
-    """Return once a standby has the primary's slots; CitadelleError if it would lose one."""
+    """Wait until a standby has all the primary's slots; raise CitadelleError on timeout."""
     if not topology.settings.catalog.slots:
         return
     names = run_sql(topology, leader, f"{USABLE};").split()
 
     def missing() -> str | None:
-        if late := _lacks(topology, candidate, names):
-            with suppress(CitadelleError):  # only hastens it
+        if late := _unsynced(topology, candidate, names):
+            with suppress(CitadelleError):  # this only speeds up the copy
                 run_sql(topology, leader, SNAPSHOT)
         return f"il lui manque {', '.join(late)}" if late else None
 
@@ -77,22 +77,22 @@ def await_copies(topology: Topology, leader: str, candidate: str) -> None:
     wait_until(missing, f"Slots logiques sur {candidate}", READY_SECONDS, advice)
 
 
-def _lacks(topology: Topology, node: str, names: Iterable[str]) -> list[str]:
+def _unsynced(topology: Topology, node: str, names: Iterable[str]) -> list[str]:
     copied = run_sql(topology, node, COPIED).split()
     return [name for name in names if name not in copied]
 
 
 def drop(topology: Topology, leader: str, name: str) -> None:
-    """Drop one if it is there; CitadelleError while a consumer reads it."""
+    """Drop a slot if it exists; raise CitadelleError while a consumer reads it."""
     found = f"FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name = {literal(name)}"
     if run_sql(topology, leader, f"SELECT active {found};").strip() == "t":
         raise CitadelleError(f"Un consommateur lit le slot {name} : arrêtez-le d'abord.")
     run_sql(topology, leader, f"SELECT pg_drop_replication_slot(slot_name) {found};")
 
     def kept() -> str | None:
-        """A standby that restarted with it, and a lower wal_level, would stay down."""
+        """Name a node that still has the slot: it could not restart with a lower wal_level."""
         for node in topology.pg:
-            with suppress(CitadelleError):  # one that is down has no say
+            with suppress(CitadelleError):  # a node that is down is skipped
                 if run_sql(topology, node, f"{WAKE} SELECT slot_name {found};").strip():
                     return f"encore sur {node}"
         return None
@@ -101,18 +101,18 @@ def drop(topology: Topology, leader: str, name: str) -> None:
 
 
 def described(topology: Topology, leader: str, name: str) -> str:
-    """Return, in French, how far one is and who has its copy."""
-    if not (said := run_sql(topology, leader, DESCRIBED.format(literal(name))).strip()):
+    """Return, in French, a slot's state, its lag and the standbys that have a copy."""
+    if not (output := run_sql(topology, leader, DESCRIBED.format(literal(name))).strip()):
         return f"Le slot {name} n'existe plus."
     copies = []
     for node in (node for node in topology.pg if node != leader):
-        with suppress(CitadelleError):  # one that is down has none to offer
-            copies += [] if _lacks(topology, node, [name]) else [node]
-    return f"{said} ; copié sur : {', '.join(copies) or 'aucun réplica'}."
+        with suppress(CitadelleError):  # a node that is down has no usable copy
+            copies += [] if _unsynced(topology, node, [name]) else [node]
+    return f"{output} ; copié sur : {', '.join(copies) or 'aucun réplica'}."
 
 
 def warn_of_loss(topology: Topology, when: str = "ensuite") -> None:
-    """Tell what becomes of the consumers when the cluster gives up commits that they may have."""
+    """Warn that the cluster will discard commits that slot consumers may have received."""
     if names := ", ".join(slot.name for slot in topology.settings.catalog.slots):
         console.print(
             f"[yellow]⚠[/] Slots logiques ({names}) : un consommateur qui a reçu des transactions "

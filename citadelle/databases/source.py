@@ -1,4 +1,4 @@
-"""A database of a PostgreSQL of ours, read by its superuser."""
+"""Query and dump a database of one of our PostgreSQL servers, as its superuser."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.clients.postgres import OPTIONS
 from citadelle.model.parsing.quoting import conninfo
 from citadelle.model.topology import Topology
 
-# Docker lets a command go on without its client, and pg_dump holds a lock on each table.
+# Docker keeps a command running after its client is gone, and pg_dump locks every table.
 ABANDONED = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE application_name = '{}' AND usename = current_user AND pid <> pg_backend_pid();
@@ -23,10 +23,10 @@ SECONDS = 600
 
 @dataclass(frozen=True)
 class Source:
-    """A database in a container of the pg image, and how its superuser enters from inside it.
+    """A database in a container of the pg image, and how the superuser connects from inside it.
 
-    ``container`` is a ``Located`` name when on another machine; ``account`` is the system's user
-    there, the container's own when empty.
+    ``container`` is a ``LocatedName`` if it is on another machine. ``account`` is the system user
+    that runs the clients; if empty, it is the container's default user.
     """
 
     container: str
@@ -35,7 +35,7 @@ class Source:
     host: str = "/run/postgresql"
     port: int = 5432
     account: str = ""
-    # Several dumps may run at once.
+    # The application_name of the sessions. It is unique because several dumps may run at once.
     mark: str = field(default_factory=lambda: f"citadelle_copy_{secrets.token_hex(4)}")
 
     @classmethod
@@ -45,21 +45,21 @@ class Source:
         return cls(topology.container(node), database, s.postgres_user, port=s.pg_port)
 
     def argv(self, program: str, *options: str) -> list[str]:
-        """Return the arguments that run one of PostgreSQL's clients on it."""
-        place = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
-        place += f" application_name={self.mark}"
+        """Return the command line that runs a PostgreSQL client program on this database."""
+        dsn = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
+        dsn += f" application_name={self.mark}"
         where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
-        return [program, *where, f"--dbname={place}", *options]
+        return [program, *where, f"--dbname={dsn}", *options]
 
     def ask(self, sql: str) -> str:
-        """Return the rows of a query of the catalogue."""
+        """Run a catalog query and return its rows."""
         argv = self.argv("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
         return engine.execute(
             self.container, *argv, stdin=sql.encode(), seconds=SECONDS, user=self.account
         ).strip()
 
     def dump(self, *options: str) -> Generator[bytes, None, None]:
-        """Yield the lines of its dump, in its own encoding."""
+        """Yield the lines of pg_dump's output, in the database's own encoding."""
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
         argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:

@@ -1,4 +1,4 @@
-"""The declared databases, roles and slots beside those that PostgreSQL has. Pure."""
+"""Compare the declared databases, roles and slots with those that PostgreSQL has. Pure."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from citadelle.model.topology import Topology
 
 DATABASE, ROLE, SLOT = "base", "rôle", "slot"
 Key = tuple[str, str]
-# What is applied, without its empty values; in citadelle.declared, what was.
+# The values to apply, without the empty ones. citadelle.declared stores the last applied spec.
 Spec = dict[str, Any]
 REMOVED: Spec = {"removed": True}
-# Of a slot that nobody has read yet.
+# The spec of a slot that is being created and that nobody has read yet.
 CREATING: Spec = {"creating": True}
-# In a spec, and not for a plan to show.
+# The keys of a spec that a plan does not show.
 INTERNAL = ("sql", "oid")
 # Prints one line, or two once citadelle.declared is there.
 QUERY = r"""
@@ -47,24 +47,24 @@ WHERE to_regclass('citadelle.declared') IS NOT NULL \gexec
 
 @dataclass(frozen=True)
 class State:
-    """What the primary has; ``roles`` tells the superusers."""
+    """The state observed on the primary; ``roles`` maps each role to its superuser flag."""
 
     databases: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     roles: Mapping[str, bool] = field(default_factory=dict)
     slots: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    # A slot can be made, and a synchronous standby would copy it.
+    # True if a logical slot can be created and a synchronous standby would copy it.
     logical: bool = False
     applied: Mapping[Key, Spec] = field(default_factory=dict)
 
     @classmethod
-    def parse(cls, said: str) -> State:
-        """Return what :data:`QUERY` printed."""
-        first, _, second = said.strip().partition("\n")
+    def parse(cls, output: str) -> State:
+        """Parse the output of :data:`QUERY`."""
+        first, _, second = output.strip().partition("\n")
         rows = json.loads(second or "[]")
         return cls(**json.loads(first), applied={(kind, name): spec for kind, name, spec in rows})
 
     def vanished(self, key: Key) -> bool:
-        """Tell whether a database or a slot was made, and is no longer there."""
+        """Tell whether a database or a slot was created and no longer exists."""
         there = {DATABASE: self.databases, SLOT: self.slots}.get(key[0])
         made = self.applied.get(key, CREATING) != CREATING
         return there is not None and made and key[1] not in there
@@ -72,7 +72,7 @@ class State:
 
 @dataclass(frozen=True)
 class Difference:
-    """One thing to write; no ``before`` when it is new, no ``now`` when it is forgotten."""
+    """One change to apply; ``before`` is empty for a new object, ``now`` for a forgotten one."""
 
     key: Key
     before: Spec
@@ -102,14 +102,14 @@ def _shown(value: object) -> str:
 
 
 def differences(topology: Topology, state: State) -> list[Difference]:
-    """Return what is to be written; a database or a slot that has vanished is not made anew."""
+    """Return the changes to apply; a database or a slot that has vanished is not recreated."""
     specs = wanted(topology, state)
     gone = {key for key in specs if state.vanished(key)}
     for one in topology.settings.catalog.databases:
         if (DATABASE, one.name) in gone:
             gone |= {(SLOT, slot.name) for slot in one.slots}
     for key in state.applied.keys() - specs.keys():
-        # A role that was closed, then dropped by hand, is no change that waits.
+        # A role that was disabled, then dropped by hand, is not a pending change.
         closed = key[0] == ROLE and (key[1] in state.roles or state.applied[key] == REMOVED)
         specs[key] = REMOVED if closed else {}
     found = []
@@ -122,9 +122,9 @@ def differences(topology: Topology, state: State) -> list[Difference]:
 
 
 def wanted(topology: Topology, state: State) -> dict[Key, Spec]:
-    """Return the spec of all that is declared."""
+    """Return the spec of each declared role, database and slot."""
     s = topology.settings
-    found = {(ROLE, role.name): _stored(_role(s, role, state)) for role in s.catalog.roles}
+    found = {(ROLE, role.name): _stored(_role_spec(s, role, state)) for role in s.catalog.roles}
     for one in s.catalog.databases:
         found[DATABASE, one.name] = spec(
             topology, one, state.databases.get(one.name, {}).get("oid")
@@ -134,24 +134,24 @@ def wanted(topology: Topology, state: State) -> dict[Key, Spec]:
 
 
 def _stored(values: Spec) -> Spec:
-    """Return a spec as PostgreSQL gives it back."""
+    """Return a spec as it reads back from PostgreSQL: JSON types, and no empty values."""
     return json.loads(json.dumps({name: value for name, value in values.items() if value}))  # type: ignore[no-any-return]  # a mapping still
 
 
 def profiles(s: Settings, database: Database) -> list[Profile]:
-    """Return the profiles, but its owner's, that roles have in a database."""
+    """Return the profiles that roles have in a database, except the owner profile."""
     given = {p for role in s.catalog.roles for name, p in role.databases if name == database.name}
     return [profile for profile in SHARED if profile in given]
 
 
 def holders(s: Settings, database: Database) -> list[str]:
-    """Return the roles that carry rights in a database for their members, but its owner."""
+    """Return the group roles that hold privileges in a database, except its owner."""
     dba = [DBA] if any(role.dba for role in s.catalog.roles) else []
     return [*(database.holder(profile) for profile in profiles(s, database)), *dba]
 
 
 def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
-    """Return a database's; another of the same name, as after a restore, has another ``oid``."""
+    """Return a database's spec; ``oid`` tells it from a namesake, as after a restore."""
     s = topology.settings
     relay = str(topology.address("import", "pg")) if one.servers else ""
     values = {
@@ -168,39 +168,39 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
         "trace": one.audited,
         "publications": [slot.name for slot in one.slots if slot.all_tables],
         "servers": [(v.name, f"{v.address}:{v.port}", v.database) for v in one.servers],
-        "sql": f"{_version()} {s.monitoring_user} {s.pgbouncer_auth_user} {relay}",
+        "sql": f"{_templates_digest()} {s.monitoring_user} {s.pgbouncer_auth_user} {relay}",
     }
     return _stored(values)
 
 
-def _role(s: Settings, role: Role, state: State) -> Spec:
+def _role_spec(s: Settings, role: Role, state: State) -> Spec:
     known = {one.name: one for one in s.catalog.databases}
-    carried = {known[name].holder(profile) for name, profile in role.databases}
-    carried |= {DBA} if role.dba else set()
+    group_names = {known[name].holder(profile) for name, profile in role.databases}
+    group_names |= {DBA} if role.dba else set()
     owned = (known[n] for n, p in s.catalog.profiles(role).items() if p is Profile.OWNER)
     owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
     return {
         "group": role.group,
-        "member_of": sorted({*carried, *role.groups} - {role.name}),
+        "member_of": sorted({*group_names, *role.groups} - {role.name}),
         "acts_as": [(d.name, d.owner) for d in owned if d.owner != role.name and not role.group],
         "connection_limit": str(role.connection_limit) if role.connection_limit >= 0 else "",
-        "expires": _end(role.expires, s.time_zone) if role.expires else "",
+        "expires": _end_of_day(role.expires, s.time_zone) if role.expires else "",
         "replication": any(slot.role == role.name for slot in s.catalog.slots),
         "list_databases": role.list_databases,
         "settings": () if role.group else s.catalog.settings(role),
         "ldap": not role.group and s.catalog.is_ldap(role),
         "dba": not role.group and s.catalog.is_dba(role),
-        "sql": _version(),
+        "sql": _templates_digest(),
     }
 
 
-def _end(day: str, zone: str) -> str:
+def _end_of_day(day: str, zone: str) -> str:
     midnight = datetime.combine(date.fromisoformat(day), time(), ZoneInfo(zone))
     return (midnight + timedelta(seconds=86399)).isoformat(" ")
 
 
 @cache
-def _version() -> str:
+def _templates_digest() -> str:
     """Return a digest of the SQL that applies a spec."""
     names = ("base", "role", "droits", "acces")
     texts = ((ROOT / f"config/postgresql/{name}.sql.j2").read_bytes() for name in names)
@@ -208,7 +208,7 @@ def _version() -> str:
 
 
 def lost(s: Settings, state: State) -> Iterator[str]:
-    """Yield, in French, what is declared and has vanished, each with its remedy."""
+    """Yield, in French, each declared database or slot that is lost, with its remedy."""
     for one in s.catalog.databases:
         if state.vanished((DATABASE, one.name)):
             yield (
@@ -224,7 +224,7 @@ def lost(s: Settings, state: State) -> Iterator[str]:
 
 
 def conflicts(s: Settings, state: State) -> Iterator[str]:
-    """Yield what is declared otherwise than it exists, and cannot be changed in place."""
+    """Yield the declarations that contradict an existing object and cannot be applied in place."""
     for role in s.catalog.roles:
         if state.roles.get(role.name):
             yield refusal(
@@ -232,7 +232,7 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
             )
     for one in s.catalog.databases:
         there = {**state.databases.get(one.name, {})}
-        # Of one that an earlier release made, or whose line was removed, only its rights tell.
+        # If an earlier release created it, or its line was removed, only its ACL shows its owner.
         creators = () if one.owner in (all_ := there.get("creators", ())) else all_
         recorded = state.applied.get((DATABASE, one.name), {}).get("owner")
         there["owner"] = recorded or ", ".join(creators)
@@ -254,7 +254,7 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
 
 
 def unstartable(s: Settings, state: State) -> Iterator[str]:
-    """Yield why PostgreSQL would not start again with these settings."""
+    """Yield the reasons why PostgreSQL would not restart with these settings."""
     if state.slots and tuning.shared(s)["wal_level"] != "logical":
         yield (
             f"Sans wal_level=logical, PostgreSQL ne démarre pas tant qu'il a des slots logiques "

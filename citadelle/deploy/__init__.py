@@ -1,0 +1,1 @@
+"""Build the images, render and deliver the configuration, and run the cluster's containers."""

@@ -1,4 +1,4 @@
-"""Images that a bundle brought, and that airgap-install has verified."""
+"""Identify the images that came from an air-gap bundle and that airgap-install verified."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 
-# Written by airgap-install: images that it has compared with what was signed, and their identifier.
+# airgap-install lists here, with their IDs, the images that it checked against what was signed.
 CARRIED = SITE / ".citadelle-images.json"
-# The label of an image that files were added to. It names the bundle's image that lacks them,
-# since labels are inherited: a later bundle may carry this image, files included.
+# The label of an image to which files were added. Its value is the ID of the bundle image that
+# lacks them, because labels are inherited: a later bundle may carry this image, files included.
 EXTENDED = "extended"
 
 
@@ -23,13 +23,13 @@ def verified() -> dict[str, str]:
 
 
 def before(names: Iterable[str]) -> list[str]:
-    """Return the images of earlier bundles that these were made from, by their names there."""
+    """Return the names of the images of earlier bundles from which these images were derived."""
     origins, rows = {*map(origin, names)}, engine.images.identifiers().items()
     return sorted(name for name, one in rows if one in origins and name not in verified())
 
 
 def require_same(image: str, verified: Mapping[str, str]) -> str:
-    """Return an image's identifier, which must be the verified one: anybody can give its name."""
+    """Return an image's ID, after checking that it is the verified one: anybody can retag."""
     found = engine.images.get(image).id
     if found != verified[image]:
         raise CitadelleError(
@@ -39,11 +39,11 @@ def require_same(image: str, verified: Mapping[str, str]) -> str:
 
 
 def origin(image: str) -> str | None:
-    """Return the identifier of the bundle's image that this one was made from, if it was."""
+    """Return the ID of the bundle image from which this image was derived, if any."""
     return engine.images.get(image).labels.get("bundle")
 
 
 def extended(image: str) -> bool:
-    """Tell whether an image has files that the bundle which it was made from lacks."""
+    """Tell whether an image has files that the bundle image it was derived from lacks."""
     added_to = engine.images.get(image).labels.get(EXTENDED)
     return bool(added_to) and added_to == origin(image)

@@ -1,4 +1,4 @@
-"""What compose is told: its file, and the values in it."""
+"""Generate the Compose file and its variables, and run containers and tools with Compose."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ from citadelle.model.topology.networks import NETWORKS
 from citadelle.model.topology.roles import UID
 
 TEMPLATE = "compose.yaml.j2"
-# Beside build/compose.env.
+# This file is written beside build/compose.env.
 FILE = "compose.yaml"
 INTERNAL_SECRETS = "INTERNAL_SECRETS"
 SECRET_DIGESTS = (INTERNAL_SECRETS, *credentials.KEPT)
 AUTHORITY = "AUTHORITY_"
-# The DNS names that were applied.
+# The variable that records the DNS names that were applied.
 NAMES = "DNS_NAMES"
-# On each container: the digest of its definition.
+# The container label that holds the digest of its definition.
 LABEL = "definition"
-# Raised when machines of this version do not work beside older ones: `roll` then leaves it to `up`.
+# Increment this when new machines cannot work beside older ones: `roll` then defers to `up`.
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
-# Ports that compose has no use for: as published, and those of the house's own servers.
+# The kinds of port that Compose does not need: published ports, and those of external servers.
 ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur", "port/annuaire")
 
 
@@ -55,10 +55,10 @@ def file(
     machine: Machine | None = None,
     defined: Mapping[str, str] | None = None,
 ) -> str:
-    """Return the text of ``build/compose.yaml``, with what is on a machine (the first by default).
+    """Return the text of ``build/compose.yaml`` for one machine, by default the first.
 
-    ``digests`` are those of the delivered files by container: a changed one makes compose
-    replace that container, an unchanged one leaves it alone. The tools can run on any machine.
+    ``digests`` maps each container to the digest of its delivered files: Compose replaces a
+    container only if its digest changed. The tools container can run on any machine.
     """
     own = machine or topology.machines[0]
     topology = dataclasses.replace(topology, tools_on=own)
@@ -90,9 +90,9 @@ def file(
 def definitions(
     topology: Topology, digests: Mapping[str, str], environment: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the digest of each container's definition, with that of the network it lives in.
+    """Return the digest of each container's definition, including that of its pause container.
 
-    Compose's own hash counts the identity of that network's container, which it does not tell.
+    Compose's own hash is unusable: it includes the pause container's ID, which is not reported.
     """
     services: dict[str, Any] = {}
     for machine in topology.machines:
@@ -100,19 +100,19 @@ def definitions(
         services |= yaml.load(text, reloadable.LOADER)["services"]  # noqa: S506  # a safe loader
     found = {}
     for name in topology.container_names:
-        holder = services.get(services[name].get("network_mode", "").removeprefix("service:"))
-        text = json.dumps([services[name], holder], sort_keys=True)
+        pause = services.get(services[name].get("network_mode", "").removeprefix("service:"))
+        text = json.dumps([services[name], pause], sort_keys=True)
         found[name] = hashlib.sha256(text.encode()).hexdigest()[:32]
     return found
 
 
 def _gauges(topology: Topology, node: str) -> list[str]:
-    """Return how a node's exporter mounts the other disks that it measures."""
+    """Return the mounts of the other disks that a node's exporter measures."""
     return [f"{gauge}:{GAUGES}/{volume}:ro" for gauge, volume in gauges(topology, node).items()]
 
 
 def _published(topology: Topology, node: str) -> list[str]:
-    """Return what a node publishes, as compose spells it."""
+    """Return the ports that a node publishes, in Compose's syntax."""
     if not topology.several:
         points = (point for point in topology.endpoints if point.node == node)
         return [f"${{BIND_ADDRESS}}:{p.port}:${{{endpoints.inner(p.service)}}}" for p in points]
@@ -121,7 +121,7 @@ def _published(topology: Topology, node: str) -> list[str]:
 
 
 def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str, str]:
-    """Return every variable of that file; none is a secret."""
+    """Return every variable of the Compose file; none is a secret."""
     s = topology.settings
     ports = {
         name: str(getattr(s, field.name))
@@ -146,9 +146,9 @@ def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str,
 
 
 def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, str]:
-    """Return what the file does not use, and what must not change, or not bit by bit.
+    """Return the values recorded only to detect a change that is forbidden or cannot be rolled.
 
-    ``authorities`` are their digests by plane. No secret is told, only that one has changed.
+    ``authorities`` maps each plane to the digest of its CA. Secrets are recorded only as digests.
     """
     settings = topology.settings
     named = {
@@ -164,17 +164,17 @@ def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, 
 
 
 def asked(settings: Settings, server: dns_names.Named) -> str:
-    """Return how a DNS name is remembered: with the servers that knew it."""
+    """Return the recorded form of a DNS name: the name and the DNS servers that resolved it."""
     return "@".join((server.name, *settings.dns_servers))
 
 
 def remembered_authority(plane: str) -> str:
-    """Return under what name the authority of a plane is remembered."""
+    """Return the name of the variable that records a plane's certificate authority."""
     return f"{AUTHORITY}{plane.upper().replace('-', '_')}"
 
 
 def read_env(path: Path) -> dict[str, str]:
-    """Return what a ``build/compose.env`` says; nothing when there is none."""
+    """Parse a ``build/compose.env``; return an empty mapping if it does not exist."""
     if not path.is_file():
         return {}
     return dict(line.split("=", 1) for line in path.read_text().splitlines() if "=" in line)
@@ -186,59 +186,61 @@ def env_file(content: Mapping[str, str]) -> str:
 
 
 def wanted(cluster: Cluster) -> dict[str, str]:
-    """Return what ``build/compose.env`` should say: compose's variables, what is remembered."""
+    """Return the desired ``build/compose.env``: Compose's variables and the recorded values."""
     ca, tag = pki.fingerprint(cluster.home), images.tag(cluster.topology)
     kept = remembered(cluster.topology, pki.authorities(cluster.home))
     return values(cluster.topology, ca, tag) | kept
 
 
 def write(cluster: Cluster) -> Path:
-    """Write ``build/compose.yaml`` and ``build/compose.env``, the values in it; no secret in them.
+    """Write ``build/compose.yaml`` and its variables, ``build/compose.env``; neither has a secret.
 
-    Only for whoever applies them: they are the memory of what the cluster runs on, which the plan
-    and :mod:`citadelle.apply.external_state` compare with ``.env``.
+    Call this only to apply them: they record what the cluster runs on, which the plan and
+    :mod:`citadelle.apply.external_state` compare with ``.env``.
     """
     environment = cluster.home.compose_env
-    _describe(cluster, known := wanted(cluster))
+    _write_compose_files(cluster, known := wanted(cluster))
     files.replace(environment, env_file(known).encode())
     return environment
 
 
-def _describe(cluster: Cluster, environment: Mapping[str, str]) -> None:
+def _write_compose_files(cluster: Cluster, environment: Mapping[str, str]) -> None:
     topology, digests = cluster.topology, delivery.digests(cluster)
     defined = definitions(topology, digests, environment)
     for machine in topology.machines:
-        files.replace(_place(cluster, machine), file(topology, digests, machine, defined).encode())
+        files.replace(
+            _compose_path(cluster, machine), file(topology, digests, machine, defined).encode()
+        )
 
 
-def _place(cluster: Cluster, machine: Machine) -> Path:
-    """Return where the file is kept that describes a machine's part, each a project of compose."""
+def _compose_path(cluster: Cluster, machine: Machine) -> Path:
+    """Return the path of a machine's Compose file; each machine is a separate Compose project."""
     name = f"compose.{machine.name}.yaml" if cluster.topology.several else FILE
     return cluster.home.compose_env.with_name(name)
 
 
 def ensure(cluster: Cluster) -> Path:
-    """Return ``build/compose.env`` as the cluster's last change left it.
+    """Return the path of ``build/compose.env``, as the cluster's last change left it.
 
-    On another workstation there is none: what compose needs is written, and nothing that would be
-    taken for a memory of what runs.
+    On another workstation the file is missing. Only the variables that Compose needs are then
+    written, and nothing that could be mistaken for a record of what runs.
     """
     environment = cluster.home.compose_env
     if read_env(environment).get("CLUSTER_NAME") != cluster.name:
         known = values(cluster.topology, pki.fingerprint(cluster.home), _running_tag(cluster))
-        _describe(cluster, known)
+        _write_compose_files(cluster, known)
         files.replace(environment, env_file(known).encode())
-    if not all(_place(cluster, machine).is_file() for machine in cluster.topology.machines):
-        # An earlier version had its own.
-        _describe(cluster, wanted(cluster) | read_env(environment))
+    if not all(_compose_path(cluster, machine).is_file() for machine in cluster.topology.machines):
+        # An earlier release kept its Compose file elsewhere.
+        _write_compose_files(cluster, wanted(cluster) | read_env(environment))
     return environment
 
 
 def _running_tag(cluster: Cluster) -> str:
-    """Return the tag of the images that run: of this checkout's files if nothing does."""
+    """Return the tag of the running images, or this checkout's tag if nothing runs."""
     start = f"{cluster.name}/pod:"
     for machine in cluster.topology.machines:
-        # One that does not answer keeps nobody from working on the others.
+        # An unreachable machine must not prevent work on the others.
         with suppress(CitadelleError):
             found = engine.containers.find(*owned(cluster, "container", [machine]))
             for image in (container.image for container in found):
@@ -248,7 +250,7 @@ def _running_tag(cluster: Cluster) -> str:
 
 
 def image(cluster: Cluster, stage: str) -> str:
-    """Return one of the images that the cluster runs on: newer files may wait for a `roll`."""
+    """Return the name of an image that the cluster runs on; a newer one may await `roll`."""
     known, s = read_env(ensure(cluster)), cluster.settings
     # A copy may be of another major version than the cluster.
     same = known.get(MAJOR) == s.pg_major
@@ -258,8 +260,8 @@ def image(cluster: Cluster, stage: str) -> str:
 
 
 def project(cluster: Cluster) -> engine.compose.Project:
-    """Return the cluster as Compose has it; its services are those of ``Topology.service``."""
-    return engine.compose.Project(cluster.home.compose_env, partial(_place, cluster))
+    """Return the cluster's Compose project; ``Topology.service`` names its services."""
+    return engine.compose.Project(cluster.home.compose_env, partial(_compose_path, cluster))
 
 
 def up(

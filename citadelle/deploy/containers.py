@@ -1,4 +1,4 @@
-"""What the engines say of the cluster's containers: which exist, which run, which are well."""
+"""Inspect the cluster's containers: which exist, which are running and which are healthy."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.machine import Machine
 
-# What is said of a container that runs: its health, or that it has lost its pod's network.
+# The state of a running container is its health, or that it has lost its pod's network.
 DISCONNECTED = "disconnected"
 RUNNING = ("healthy", "starting", "unhealthy", DISCONNECTED)
-# ... and of one whose machine does not answer.
+# The state of a container whose machine is unreachable.
 UNKNOWN = "unknown"
-# As long as the engine waits for a check (docker/compose.yaml.j2), and a busy machine.
+# The engine's health check timeout (docker/compose.yaml.j2), plus a margin for a busy machine.
 HEALTH_SECONDS = 6
-# Each container by its own name, and why some machines do not answer.
+# The containers by short name; then those together with the error of each unreachable machine.
 Found = dict[str, engine.Container]
 Looked = tuple[Found, dict[str, str]]
 
 
 def inspected(cluster: Cluster, *machines: Machine) -> Found:
-    """Return what the engines say of each container that exists, by its own name."""
+    """Return the engine's description of each existing container, by short name."""
     names = owned(cluster, "container", machines)
     found = engine.containers.find(*names)
     return {cluster.topology.short(c.name): c for c in found}
 
 
 def look(cluster: Cluster) -> Looked:
-    """Return what `inspected` does of the machines that answer, and what is said of the others."""
+    """Return the containers of the reachable machines, and the error of each unreachable one."""
     silent = {}
 
     def of(machine: Machine) -> Found:
@@ -48,13 +48,13 @@ def look(cluster: Cluster) -> Looked:
 
 
 def silent(cluster: Cluster, nodes: Iterable[str]) -> list[str]:
-    """Return those of some nodes whose machine does not answer."""
+    """Return those of the given nodes whose machine is unreachable."""
     machines = look(cluster)[1] if cluster.topology.several else {}
     return [node for node in nodes if cluster.topology.machine(node).name in machines]
 
 
 def images(topology: Topology, found: Found) -> set[str]:
-    """Return the identifiers of the images that containers run, each known where it runs."""
+    """Return the IDs of the images that the containers run, each tied to its machine."""
     return {topology.there(one.image_id, name) for name, one in found.items()}
 
 
@@ -65,7 +65,7 @@ def health(cluster: Cluster) -> dict[str, str]:
 
 def require_running(cluster: Cluster) -> None:
     """Raise CitadelleError unless every container runs, healthy or not."""
-    down = [name for name, word in health(cluster).items() if word not in RUNNING]
+    down = [name for name, state in health(cluster).items() if state not in RUNNING]
     if len(down) == len(cluster.topology.containers):
         raise CitadelleError("Aucun cluster en marche : lancez « invoke certs up ».")
     if down:
@@ -73,37 +73,40 @@ def require_running(cluster: Cluster) -> None:
 
 
 def words(topology: Topology, found: Found, silent: dict[str, str]) -> dict[str, str]:
-    """Return one word for each container of the topology, from what `look` returned."""
+    """Return the state of each container of the topology, from the result of `observe`."""
     unknown = [c.name for c in topology.containers if topology.machine(c.node).name in silent]
     seen = {
-        name: _word(found[name]) if name in found else "absent" for name in topology.container_names
+        name: _state(found[name]) if name in found else "absent"
+        for name in topology.container_names
     }
     cut = dict.fromkeys(disconnected(topology, found), DISCONNECTED)
     return seen | cut | dict.fromkeys(unknown, UNKNOWN)
 
 
 def disconnected(topology: Topology, found: Found) -> list[str]:
-    """Return the containers that run in the network that their holder had before it restarted.
+    """Return the containers left in the network namespace of a since restarted pause container.
 
-    That namespace has no interface left, and their health checks, on loopback, still pass.
+    That namespace has no interface any more, but their health checks still pass on loopback.
     """
     started = {name: one.started for name, one in found.items() if one.status == "running"}
-    holders = {found[name].id: since for name, since in started.items()}
+    pause_started = {found[name].id: since for name, since in started.items()}
     return [
         name
         for name in topology.container_names
-        if name in started and started[name] < holders.get(found[name].joined, started[name])
+        if name in started and started[name] < pause_started.get(found[name].joined, started[name])
     ]
 
 
-def _word(container: engine.Container) -> str:
+def _state(container: engine.Container) -> str:
     if container.status != "running":
         return container.status
-    # The engine asks every fifteen seconds: whoever waits asks himself.
-    return "healthy" if container.health == "healthy" or _answers(container) else container.health
+    # The engine checks only every fifteen seconds, so the check is run here to avoid waiting.
+    return (
+        "healthy" if container.health == "healthy" or _passes_check(container) else container.health
+    )
 
 
-def _answers(container: engine.Container) -> bool:
+def _passes_check(container: engine.Container) -> bool:
     """Tell whether a container passes its own health check now."""
     try:
         engine.execute(container.name, *container.health_check, seconds=HEALTH_SECONDS)
@@ -113,15 +116,15 @@ def _answers(container: engine.Container) -> bool:
 
 
 def unstarted(topology: Topology, found: Found) -> list[str]:
-    """Return the containers that the engine failed to start, those that hold a network first.
+    """Return the containers that the engine failed to start, pause containers first.
 
-    What somebody stopped or killed bears no error.
+    A container that somebody stopped or killed has no error, so it is not listed.
     """
     return [name for name in _down(topology, found) if found[name].error]
 
 
 def without_disk(found: Found) -> list[str]:
-    """Return, in French, the nodes that the engine could not start for want of a disk."""
+    """Return a French message for each node that could not start because a disk is missing."""
     errors = {name: one.error for name, one in found.items() if "-" not in name}
     return [
         f"{node} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
@@ -131,7 +134,7 @@ def without_disk(found: Found) -> list[str]:
 
 
 def stopped(topology: Topology, found: Found) -> list[str]:
-    """Return the containers that are absent or down, though the engine did not fail to start."""
+    """Return the containers that are absent or stopped, except those that failed to start."""
     failed, down = unstarted(topology, found), _down(topology, found)
     return [
         n for n in topology.container_names if n not in found or (n in down and n not in failed)
@@ -139,7 +142,7 @@ def stopped(topology: Topology, found: Found) -> list[str]:
 
 
 def _down(topology: Topology, found: Found) -> list[str]:
-    """Return the containers that do not run; a lost site's are forbidden to (dr/fence.py)."""
+    """Return the stopped containers, except those of a fenced site, which must not restart."""
     return [
         name
         for name in topology.container_names

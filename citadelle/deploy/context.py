@@ -1,4 +1,4 @@
-"""What the templates of each role are given, from what the cluster is."""
+"""Compute, from the topology, the variables that each role's templates receive."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, ce
 from citadelle.model.topology.inventory import kind_of, reserved
 from citadelle.model.topology.roles import Container, Role
 
-# By door of a pod: the connections that its packet filter leaves to each node of the flow table,
-# and to all other addresses together. A node needs a few health checks or calls at a time; ten WAL
-# senders and a copy; at the tunnel, what the settings say. The others are the operator's tools:
-# `invoke bench --many` measures PostgreSQL with a hundred clients.
+# For each listener of a pod: the connections that its packet filter allows from each node of the
+# flow table, and from all other addresses together. A node needs a few health checks or calls at a
+# time, or ten WAL senders and a base backup; the settings decide for the tunnel. The other
+# addresses are the operator's tools: `invoke bench --many` opens a hundred clients.
 BOUNDS = {
     "rest": (30, 30),
     "postgresql": (40, 110),
@@ -27,18 +27,18 @@ BOUNDS = {
     "etcd-peer": (30, 10),
     "archive": (24, 10),
     "agent": (20, 10),
-    # A scrape at a time; browsers, which open six connections each.
+    # Prometheus makes one scrape at a time; each browser opens six connections.
     **dict.fromkeys(("etcd-metrics", "pg-metrics", "machine-metrics", "backup-metrics"), (5, 10)),
     "watch": (None, 100),
 }
-# What the operator's machine gets at each of them: `status`, the audit and the tests, at once.
+# The operator's machine's limit at each listener: enough for `status`, the audit and the tests.
 OPERATOR_SHARE = 40
-# What one address gets of a page's: several browsers behind a proxy.
+# The limit of one address at a web page: enough for several browsers behind a proxy.
 BROWSER_SHARE = 20
 
 
 def given(topology: Topology, container: Container) -> dict[str, object]:
-    """Return the values by the names that the templates have for them."""
+    """Return the template variables of a container."""
     return _common(topology, container) | _SPECIFIC[container.role](topology, container)
 
 
@@ -71,7 +71,7 @@ def _etcd(topology: Topology, container: Container) -> dict[str, object]:
 def _pg(topology: Topology, container: Container) -> dict[str, object]:
 
     def distance(member: str) -> tuple[bool, bool, bool]:
-        """Sort first who dies with this node, and among equals the one of its number."""
+        """Sort first the members that fail with this node, then the one with the same number."""
         own = container.node
         apart = topology.machine(member) != topology.machine(own)
         return apart, not topology.share_rack(member, own), member[-1] != own[-1]
@@ -96,7 +96,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def audited(topology: Topology) -> list[str]:
-    """Return the classes of statements that pgAudit writes of every role."""
+    """Return the classes of statements that pgAudit logs for every role."""
     wanted = {"read": topology.settings.trace_reads, "write": topology.settings.trace_writes}
     everywhere = [name for name, tables in wanted.items() if tables == (ALL_TABLES,)]
     return ["ddl", "role", *everywhere, *(["function"] if any(wanted.values()) else [])]
@@ -113,7 +113,7 @@ def _gateway(topology: Topology, container: Container) -> dict[str, object]:
     }
 
 
-def _holder(topology: Topology, container: Container) -> dict[str, object]:
+def _pause_container(topology: Topology, container: Container) -> dict[str, object]:
     kind = kind_of(container.node)
     sources = {"client", *map(kind_of, topology.nodes)}
     served = {flow.port for flow in FLOWS if flow.target == kind and flow.source in sources}
@@ -121,7 +121,9 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
         listener for listener in LISTENERS if listener.kind == kind and listener.port in served
     ]
     return {
-        "listeners": [_entrance(topology, listener, container.node) for listener in listeners],
+        "listeners": [
+            _listener_limits(topology, listener, container.node) for listener in listeners
+        ],
         "nat": nat.links(topology, container.node),
         "machine": topology.gateway_address(listeners[0].network),
         "share": OPERATOR_SHARE,
@@ -131,15 +133,15 @@ def _holder(topology: Topology, container: Container) -> dict[str, object]:
     }
 
 
-def _entrance(topology: Topology, listener: Listener, own: str) -> dict[str, object]:
-    """Return which other nodes the flow table sends to a pod's door, and what each gets there."""
+def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[str, object]:
+    """Return the nodes that the flow table allows at a listener, and their connection limits."""
     sources = {
         flow.source for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)
     }
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
     each, others = BOUNDS[listener.name]
     if each:
-        # What four nodes may take together is shared when there are more.
+        # Beyond four nodes, the allowance of four is shared among them.
         each = 4 * each // max(4, len(nodes))
     return {
         "name": listener.name,
@@ -160,7 +162,7 @@ def _haproxy(topology: Topology, container: Container) -> dict[str, object]:
         "far": [topology.seen(node, "pool", container.node) for node in far],
         "front": front,
         "only_from": topology.only_from,
-        "watchers": _watchers(topology, container.node),
+        "watchers": _scrapers(topology, container.node),
         "pool": topology.address(container.node, "pool"),
         "poolers": [topology.address(node, "pool") for node in topology.pgbouncer],
         "address": {n: topology.seen(n, "pg", container.node) for n in topology.pg},
@@ -168,8 +170,8 @@ def _haproxy(topology: Topology, container: Container) -> dict[str, object]:
     }
 
 
-def _watchers(topology: Topology, node: str) -> list[IPv4Address]:
-    """Return from where the measures of a node are read."""
+def _scrapers(topology: Topology, node: str) -> list[IPv4Address]:
+    """Return the addresses from which a node's metrics are scraped."""
     return [topology.seen(name, "front", node) for name in topology.watch]
 
 
@@ -189,17 +191,17 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
 def _import(topology: Topology, _container: Container) -> dict[str, object]:
     rows = dns_names.relayed(topology.settings).items()
     servers = {relay: server for relay, server in rows if not dns_names.is_name(server[0])}
-    # Those that may join later too: its node would restart for each.
+    # Future nodes are included, or this container's node would restart for each one that joins.
     pods = [topology.address(node, "pg") for node in reserved("pg")]
     return {"pods": pods, "servers": servers}
 
 
 def _guard(topology: Topology, container: Container) -> dict[str, object]:
-    """Return who may come, and the own load balancer when exactly one is in the datacentre."""
+    """Return the allowed clients, and the local HAProxy if the datacentre has exactly one."""
     own = container.node
     common: dict[str, object] = {
         "only_from": topology.only_from,
-        "watchers": _watchers(topology, own),
+        "watchers": _scrapers(topology, own),
         "upstream": LOAD_BALANCERS,
         "nat": nat.links(topology, own),
     }
@@ -220,7 +222,7 @@ def _nothing(_topology: Topology, _container: Container) -> dict[str, object]:
 
 
 def _backup(topology: Topology, container: Container) -> dict[str, object]:
-    """Return where pgBackRest listens, to whom, and where it finds the data: the nearest first."""
+    """Return pgBackRest's listen address, its clients, and the PostgreSQL hosts, nearest first."""
     clients = [name for d in LISTENERS if d.guard is container.role for name in d.served(topology)]
     near = topology.datacenter(container.node)
     return {
@@ -231,15 +233,15 @@ def _backup(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _metrics(topology: Topology, container: Container) -> dict[str, object]:
-    """Return where a pod's measures are shown, and where they are read."""
+    """Return the kind of the node and the address on which its exporter listens."""
     kind = kind_of(container.node)
     network = "front" if kind == "pgbouncer" else "pg"
     return {"kind": kind, "address": topology.address(container.node, network)}
 
 
-# What is asked of each kind: the job, its port, the plane, and every how many seconds. Often where
-# a failover or a silent site shows; HAProxy's measures are long, and each question of PostgreSQL's
-# fills its log.
+# The scrape jobs of each kind of node: name, port, plane and interval in seconds. The interval is
+# short where a failover or a lost site shows. It is longer for HAProxy, whose metrics are large,
+# and for PostgreSQL, whose log grows with each scrape.
 JOBS = {
     "pg": (
         ("patroni", "patroni_rest_port", "rest", 2),
@@ -254,7 +256,7 @@ JOBS = {
 
 
 def _watch(topology: Topology, container: Container) -> dict[str, object]:
-    """Return what Prometheus asks, and of whom."""
+    """Return Prometheus's scrape jobs, their targets and its client certificates."""
     jobs = [
         (name, getattr(topology.settings, port), plane, seconds, topology.inventory.of(kind))
         for kind, rows in JOBS.items()
@@ -266,7 +268,7 @@ def _watch(topology: Topology, container: Container) -> dict[str, object]:
 
 
 def _alerts(topology: Topology, container: Container) -> dict[str, object]:
-    """Return where an alert's reader finds the page."""
+    """Return the URL of the monitoring page, to which alerts link."""
     return {"page": topology.endpoint("watch", container.node).page}
 
 
@@ -281,7 +283,7 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.GATEWAY: _gateway,
     Role.HAPROXY: _haproxy,
     Role.PGBOUNCER: _pgbouncer,
-    Role.HOLDER: _holder,
+    Role.HOLDER: _pause_container,
     Role.GUARD: _guard,
     Role.VIP: lambda topology, container: vip.given(topology, container.node),
     Role.LOG: _nothing,

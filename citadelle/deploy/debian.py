@@ -1,4 +1,4 @@
-"""The base image: the one that .env names if it can be had, else one made from Debian packages."""
+"""Provide the base image: the one that .env names, or else one built from Debian packages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SUITE = "trixie"
 # A registry that does not answer must not hold the build up.
 PULL_SECONDS = 120
 KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
-# No documentation but each package's licence, which must go with it wherever images go.
+# Documentation is left out, except each package's licence, which must ship with the images.
 DOCUMENTS = (
     "path-exclude=/usr/share/man/*",
     "path-exclude=/usr/share/doc/*",
@@ -28,13 +28,13 @@ DOCUMENTS = (
 
 
 def base_image(settings: Settings) -> str:
-    """Return the name or identifier of an image to build upon.
+    """Return the name or identifier of the image to build upon.
 
     Raises:
-        CitadelleError: when there is none, none can be pulled and none can be made here.
+        CitadelleError: when it is absent and can be neither pulled nor built here.
     """
     if _present(settings.base_image) or _pulled(settings.base_image):
-        _tell_unpinned(settings.base_image)
+        _warn_if_unpinned(settings.base_image)
         return settings.base_image
     lines = sources(settings)
     recipe = hashlib.sha256("\n".join([*lines, *DOCUMENTS]).encode()).hexdigest()[:12]
@@ -51,8 +51,8 @@ def identity(image: str) -> str:
     return next(iter(found.registry_digests), f"{image}@{found.id}")
 
 
-def _tell_unpinned(image: str) -> None:
-    """Give the name that stands for this very image; one that came from no registry has none."""
+def _warn_if_unpinned(image: str) -> None:
+    """Suggest pinning the image by digest, unless it is pinned or came from no registry."""
     if "@" not in image and engine.images.get(image).registry_digests:
         console.print(
             f"  [yellow]![/] {image} peut désigner demain une autre image. Pour garder celle-ci, "
@@ -78,12 +78,12 @@ def _pulled(image: str) -> bool:
 
 
 def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[str]:
-    """Return the lines of sources.list, on the mirror of .env or the one of this machine.
+    """Return the lines of sources.list, for the mirror in .env or else this machine's mirror.
 
-    ``options`` stands between brackets on each line (sources.list(5)).
+    ``options`` goes between brackets on each line (sources.list(5)).
 
     Raises:
-        CitadelleError: neither names a mirror of Debian.
+        CitadelleError: when no Debian mirror is known.
     """
     own = _mirrors()
     if settings.debian_mirror:
@@ -116,7 +116,7 @@ def _mirrors() -> dict[str, str]:
 
 
 def _executable_folder() -> Path:
-    """Return where mmdebstrap can run what it unpacks: a hardened machine's /tmp is noexec."""
+    """Return a folder where mmdebstrap can execute files: a hardened /tmp is noexec."""
     folders = (Path(tempfile.gettempdir()), SITE / "build")
     for folder in folders:
         folder.mkdir(exist_ok=True)
@@ -145,6 +145,6 @@ def _make(image: str, lines: list[str]) -> None:
             argv, input="\n".join(lines), env=env, capture_output=True, text=True, check=False
         )
         if result.returncode:
-            said = "\n".join(result.stderr.strip().splitlines()[-engine.ERROR_LINES :])
-            raise CitadelleError(f"mmdebstrap a échoué (miroir joignable ?) : {said}")
+            errors = "\n".join(result.stderr.strip().splitlines()[-engine.ERROR_LINES :])
+            raise CitadelleError(f"mmdebstrap a échoué (miroir joignable ?) : {errors}")
         engine.images.create(image, archive, base=image.partition(":")[2])

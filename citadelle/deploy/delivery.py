@@ -1,6 +1,6 @@
-"""One door for what containers read: files to a volume of the container's own, as one tar.
+"""Deliver configuration files and certificates to each container's own volume, as a tar archive.
 
-Modes and owners are in the tar, so nothing depends on the operator's account; no secret goes
+The archive carries modes and owners, so nothing depends on the operator's account. No secret passes
 through the environment, an image or a command line.
 """
 
@@ -33,7 +33,7 @@ PEM_ROLES = (Role.GATEWAY, Role.HAPROXY)
 MODE = 0o400
 # Roles that call servers outside the cluster, and the variable that names those servers' authority.
 OUTSIDE_CA = {Role.LOG: "SYSLOG_CA", Role.ALERTS: "ALERT_CA", Role.S3: "BACKUP_S3_CA"}
-# On each container: the digest of what it read at its start.
+# The container label that holds the digest of the files that it read at startup.
 LABEL = "config"
 
 # Runs in the short-lived container: /new is a tmpfs, /volumes/<name> each container's volume. With
@@ -70,7 +70,7 @@ SHA256_DIGITS = 64
 
 
 class Delivered(NamedTuple):
-    """A file in a volume; ``ctime`` is when it was put there, by that machine's clock."""
+    """A file in a volume; ``ctime`` is its delivery time, by the clock of that machine."""
 
     sha256: str
     ctime: float
@@ -86,13 +86,13 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
         rules = render.template("watch/certificats.yml.j2", ends=pki.ends(cluster))
         found["certificats.yml"] = rules.encode()
     if container.role is Role.MIRROR:
-        found |= _way_to_the_mirror(cluster.home)
+        found |= _mirror_files(cluster.home)
     found |= directory_files(cluster) if container.role is Role.PG else {}
-    # Under this name for mail and webhooks too: by default all trust the plane `syslog`.
+    # Mail and webhooks use this file name too, since by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):
         plane = "s3" if container.role is Role.S3 else "syslog"
-        found[f"tls/ca-{plane}.crt"] = _outside_authority(cluster.home, named, path)
+        found[f"tls/ca-{plane}.crt"] = _external_ca(cluster.home, named, path)
     for certificate in certificates(cluster.topology):
         if certificate.container == container.name:
             crt, key_file = folder.delivered(cluster.home, certificate)
@@ -104,8 +104,8 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     return found
 
 
-def _way_to_the_mirror(home: Home) -> dict[str, bytes]:
-    """Return what the operator wrote for rclone."""
+def _mirror_files(home: Home) -> dict[str, bytes]:
+    """Return the rclone files that the operator wrote for the backup mirror."""
     found = {path.name: path.read_bytes() for path in home.mirror.glob("*") if path.is_file()}
     if "rclone.conf" not in found:
         where = (home.mirror / "rclone.conf").relative_to(home.path)
@@ -116,20 +116,20 @@ def _way_to_the_mirror(home: Home) -> dict[str, bytes]:
 
 
 def directory_files(cluster: Cluster) -> dict[str, bytes]:
-    """Return what PostgreSQL reads to call the directory, if there is one."""
+    """Return the files that PostgreSQL needs to reach the LDAP directory, if there is one."""
     if not (s := cluster.settings).ldap_address:
         return {}
     found = {
         directory.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
-        directory.AUTHORITY: _outside_authority(cluster.home, "LDAP_CA", s.ldap_ca),
+        directory.AUTHORITY: _external_ca(cluster.home, "LDAP_CA", s.ldap_ca),
     }
     if s.ldap_bind_password:
         found[directory.SECRET] = s.ldap_bind_password.reveal().encode()
     return found
 
 
-def _outside_authority(home: Home, variable: str, path: str) -> bytes:
-    """Return the authority of servers outside the cluster, a file that the operator was given."""
+def _external_ca(home: Home, variable: str, path: str) -> bytes:
+    """Read the CA certificate of external servers, a file that the operator supplies."""
     try:
         return (home.path / path).read_bytes()
     except OSError as error:
@@ -147,23 +147,23 @@ def digest(content: dict[str, bytes]) -> str:
 
 
 def startup_digest(role: Role, content: Mapping[str, bytes]) -> str:
-    """Return the digest of what a reader takes from its files at its start only."""
+    """Return the digest of the parts of its files that a consumer reads only at startup."""
     parts = {path: reloadable.at_start(role, path, data) for path, data in content.items()}
     return digest({path: part for path, part in parts.items() if part})
 
 
 def digests(cluster: Cluster) -> dict[str, str]:
-    """Return that of each reader, by container name."""
+    """Return the startup digest of each consumer, by container name."""
     return {c.name: startup_digest(c.role, files(cluster, c)) for c in cluster.topology.consumers}
 
 
 def tar(
-    cluster: Cluster, readers: Sequence[Container], only: Callable[[str], bool] | None = None
+    cluster: Cluster, consumers: Sequence[Container], only: Callable[[str], bool] | None = None
 ) -> bytes:
     """Return one archive, a directory per container, with final owners and modes."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for container in readers:
+        for container in consumers:
             owner = reader(container.role)
             content = files(cluster, container)
             for directory in (container.name, f"{container.name}/tls"):
@@ -179,14 +179,14 @@ def tar(
 def _member(path: str, owner: int, kind: bytes, mode: int) -> tarfile.TarInfo:
     member = tarfile.TarInfo(path)
     member.type, member.mode = kind, mode
-    # PgBouncer reads a file of passwords again by its time: inodes and sizes may be the same.
+    # PgBouncer detects a changed auth file by its mtime: the inode and size may be the same.
     member.mtime = int(time.time())
     member.uid = member.gid = owner
     return member
 
 
 def volumes(topology: Topology) -> tuple[str, ...]:
-    """Return the cluster's volumes, without its name: delivered files, data, logs."""
+    """Return the names of the cluster's volumes, without the cluster prefix."""
     return (
         *(f"conf-{container.name}" for container in topology.consumers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
@@ -201,7 +201,7 @@ def volumes(topology: Topology) -> tuple[str, ...]:
 
 
 def volume(topology: Topology, name: str) -> LocatedName:
-    """Return the engine's name of one of them, where its node is."""
+    """Return the engine's name for one of those volumes, tied to its node's machine."""
     return topology.there(f"{topology.settings.cluster_name}_{name}", name.partition("-")[2])
 
 
@@ -225,15 +225,15 @@ def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
 def deliver(
     cluster: Cluster,
     image: str,
-    readers: Sequence[Container],
+    consumers: Sequence[Container],
     only: Callable[[str], bool] | None = None,
 ) -> list[str]:
-    """Fill the volumes of these readers, with ``only`` some paths; return those that changed."""
-    machines = [*dict.fromkeys(cluster.topology.machine(c.node) for c in readers)]
+    """Fill the consumers' volumes, with ``only`` some paths if given; return those that changed."""
+    machines = [*dict.fromkeys(cluster.topology.machine(c.node) for c in consumers)]
     create_volumes(cluster, machines)
 
     def fill(machine: Machine) -> list[str]:
-        own = [c for c in readers if cluster.topology.machine(c.node) == machine]
+        own = [c for c in consumers if cluster.topology.machine(c.node) == machine]
         mounts = [Volume(f"{cluster.name}_conf-{c.name}", f"/volumes/{c.name}") for c in own]
         writer = Confined(
             LocatedName(image, machine), user=0, rights=WRITE_ANY, mounts=[Tmpfs("/new"), *mounts]
@@ -247,9 +247,9 @@ def deliver(
 def listing(
     cluster: Cluster, found: Mapping[str, engine.Container], only: Collection[str] = ()
 ) -> dict[str, dict[str, Delivered]]:
-    """Return what the readers' volumes hold, on the machines that have ``found`` containers."""
+    """Return the files in the consumers' volumes, on the machines of the ``found`` containers."""
     topology = cluster.topology
-    # Any image will do, and one in use is surely there.
+    # Any image can list files, and one that is in use is sure to be present.
     tools = {
         topology.container(name).machine: found[name].image_id
         for name in topology.pause_containers
@@ -266,8 +266,8 @@ def listing(
             if v in known
         ]
         image = LocatedName(tools[machine], machine)
-        reader_ = Confined(image, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
-        return reader_.run("sh", "-c", LISTING).splitlines() if mounts else []
+        lister = Confined(image, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
+        return lister.run("sh", "-c", LISTING).splitlines() if mounts else []
 
     rows = [line.partition("  ./") for lines in engine.each(tools, read).values() for line in lines]
     hashes = {path: value for value, _, path in rows if len(value) == SHA256_DIGITS}
@@ -280,7 +280,7 @@ def listing(
 
 
 def pending(cluster: Cluster) -> list[str]:
-    """Return the containers that do not run with the files of today (or do not run at all)."""
+    """Return the containers that are absent or were not created with the current files."""
     found = engine.containers.find(*owned(cluster, "container"))
     current = {cluster.topology.short(one.name): one.labels.get(LABEL) for one in found}
     wanted = digests(cluster)

@@ -1,6 +1,7 @@
-"""The disks that machines.yml describes, against those that the engines have: nothing moves here.
+"""Check the disks declared in machines.yml against the engines' volumes, and create new volumes.
 
-The engine's volume says where the data are; machines.yml only says where they should be.
+The engine's volume says where the data is; machines.yml only says where it should be. No data is
+moved here.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
 from citadelle.model.topology.inventory import DISKS, kind_of, refusal
 from citadelle.model.topology.machine import Machine
 
-# What a disk must have beyond the files' bytes: blocks are whole, and the node writes on.
+# A disk needs more than the files' size: blocks are allocated whole, and the node keeps writing.
 MARGIN = 1.1
 REMOUNT = "montez-le, puis « invoke start » (disque perdu : « invoke disks.accept {} »)"
 
 
 @dataclass(frozen=True)
 class Move:
-    """A volume that is not where it should be. A WAL's ENGINE is among the data."""
+    """A volume that must move. For a WAL volume, ENGINE means inside the data directory."""
 
     volume: str
     source: str
@@ -34,16 +35,16 @@ class Move:
 
     @property
     def node(self) -> str:
-        """Whose it is."""
+        """The node that owns the volume."""
         return node_of(self.volume)
 
     def shown(self, place: str) -> str:
-        """Return one of its two places, in French."""
+        """Describe the source or the target location, in French."""
         return place or ("avec les données" if is_wal(self.volume) else "stockage de Docker")
 
 
 def movable(cluster: Cluster, machine: Machine) -> list[str]:
-    """Return the volumes of a machine that may have a disk, each node's data first."""
+    """Return a machine's volumes that may have their own disk, each node's data volume first."""
     nodes = (node for node in cluster.topology.inventory.nodes if node.machine == machine.name)
     return [
         f"{part}-{node.name}"
@@ -54,7 +55,7 @@ def movable(cluster: Cluster, machine: Machine) -> list[str]:
 
 
 def moves(cluster: Cluster, machine: Machine, places: Mapping[str, str]) -> list[Move]:
-    """Return those of a machine, whose volumes are at ``places``."""
+    """Return the moves that a machine needs, given the current location of each volume."""
     wanted, found = paths(cluster.topology), []
     for volume in movable(cluster, machine):
         target = wanted.get(volume, ENGINE)
@@ -67,7 +68,7 @@ def moves(cluster: Cluster, machine: Machine, places: Mapping[str, str]) -> list
 
 
 def pending(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Move, ...]:
-    """Return those of all machines but the ``silent`` ones."""
+    """Return the pending moves of all machines but the ``silent`` (unreachable) ones."""
     machines = (one for one in cluster.topology.machines if one.name not in silent)
     found = engine.each(
         machines, lambda m: moves(cluster, m, disk_volumes.store(cluster, m).places())
@@ -76,7 +77,7 @@ def pending(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Move, ...]:
 
 
 def absent(cluster: Cluster) -> dict[str, str]:
-    """Return, in French, the nodes whose volumes are on a disk that is not there."""
+    """Return a French message for each node that has a volume on a missing disk."""
     found = {}
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
@@ -88,7 +89,7 @@ def absent(cluster: Cluster) -> dict[str, str]:
 
 
 def missing(cluster: Cluster, store: Store) -> dict[str, str]:
-    """Return the volumes of a machine that have no folder at their place."""
+    """Return a machine's volumes whose folder is missing from their disk."""
     own = movable(cluster, store.machine)
     places = {volume: place for volume, place in store.places().items() if place and volume in own}
     if not (places and keeper.image(store.cluster, store.machine)):
@@ -98,9 +99,9 @@ def missing(cluster: Cluster, store: Store) -> dict[str, str]:
 
 
 def check(cluster: Cluster) -> None:
-    """Raise CitadelleError with every reason not to put a volume where machines.yml says.
+    """Raise CitadelleError with every reason why a volume cannot go where machines.yml says.
 
-    A machine that has no image yet is looked at later, before its volumes are made.
+    A machine that has no image yet is checked later, before its volumes are created.
     """
     problems: list[str] = []
     for machine in cluster.topology.machines:
@@ -108,16 +109,16 @@ def check(cluster: Cluster) -> None:
         places = store.places()
         moving = moves(cluster, machine, places)
         new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - places.keys()
-        # Halfway, its disks say nothing: `up` finishes that first, and looks again.
+        # During an unfinished move the disks cannot be judged: `up` finishes it, then checks again.
         halfway = any(volume.startswith(SWITCH) for volume in places)
         if (moving or new) and not halfway and keeper.image(cluster.name, machine):
             own = [*_obstacles(cluster, store, sorted(new), moving)]
-            problems += own or _cramped(cluster, store, moving)
+            problems += own or _space_shortages(cluster, store, moving)
     _refuse(problems)
 
 
 def require(cluster: Cluster, store: Store, new: Iterable[str], moving: Sequence[Move]) -> None:
-    """Look again at the disks of some volumes, just before they are made or moved."""
+    """Check the disks of some volumes again, just before they are created or moved."""
     _refuse([*_obstacles(cluster, store, new, moving)])
 
 
@@ -140,7 +141,7 @@ def _obstacles(
 
 
 def unfit(cluster: Cluster, volume: str, path: str, seen: Survey, *, own: bool = False) -> str:
-    """Return why a path cannot receive a volume; with ``own``, it may have it already."""
+    """Return why a path cannot receive a volume, or ""; with ``own``, it may already hold it."""
     node = cluster.topology.inventory.node(node_of(volume))
     if not seen.mounted:
         text = "aucun disque n'y est monté ; il faut le point de montage lui-même (« findmnt »)"
@@ -156,8 +157,8 @@ def unfit(cluster: Cluster, volume: str, path: str, seen: Survey, *, own: bool =
     return refusal(node.line, f"{node.name}, {path} sur {node.machine} : {text}")
 
 
-def _cramped(cluster: Cluster, store: Store, moving: Iterable[Move]) -> Iterator[str]:
-    """Yield the places that are too small for all that comes to them."""
+def _space_shortages(cluster: Cluster, store: Store, moving: Iterable[Move]) -> Iterator[str]:
+    """Yield a message for each target that lacks the free space for the volumes moving to it."""
     needed: Counter[str] = Counter()
     free = {}
     for move in moving:
@@ -176,10 +177,10 @@ def _cramped(cluster: Cluster, store: Store, moving: Iterable[Move]) -> Iterator
 
 
 def create(cluster: Cluster, machine: Machine, known: Collection[str]) -> None:
-    """Make the missing volumes of a machine that have a disk, and the gauges.
+    """Create a machine's missing volumes that have their own disk, and the gauge volumes.
 
-    The WAL of data that exist gets an empty volume for now: PostgreSQL leaves it alone, and the
-    node's turn comes.
+    If a node already has data, its WAL volume starts empty: PostgreSQL ignores it until the node's
+    WAL is moved.
     """
     topology, store = cluster.topology, disk_volumes.store(cluster, machine)
     _refuse_switch(name.removeprefix(store.name("")) for name in known)
@@ -202,7 +203,7 @@ def _refuse_switch(volumes: Iterable[str]) -> None:
 
 
 def refuse_unfinished(cluster: Cluster, containers: Collection[str], *, wal: bool = True) -> None:
-    """Raise CitadelleError when new containers would not find the data of their node whole."""
+    """Raise CitadelleError if a disk move would leave new containers with incomplete data."""
     nodes = {node for name in containers if kind_of(node := name.partition("-")[0]) in DISKS}
     for machine in {*map(cluster.topology.machine, nodes)}:
         places = disk_volumes.store(cluster, machine).places()

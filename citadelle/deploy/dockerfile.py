@@ -1,8 +1,4 @@
-"""The stages of a Dockerfile, and which ones each needs.
-
-Docker's classic builder runs every stage that precedes ``--target``, needed or not. Given only the
-stages that they need, several images can be built at once.
-"""
+"""Split a Dockerfile into its stages, and find which stages each one needs."""
 
 from __future__ import annotations
 
@@ -15,7 +11,11 @@ _REFERENCE = re.compile(r"^(?:FROM |COPY --from=)(\S+)", re.MULTILINE)
 
 
 class Dockerfile:
-    """A multi-stage Dockerfile whose stages all have a name."""
+    """A multi-stage Dockerfile whose stages all have a name.
+
+    Docker's classic builder runs every stage that precedes ``--target``, needed or not. Giving each
+    build only the stages that it needs lets several images be built at once.
+    """
 
     def __init__(self, text: str) -> None:
         self._header, *stages = _START.split(text)

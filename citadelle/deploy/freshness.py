@@ -1,4 +1,4 @@
-"""Until when the images of a running cluster were surely Debian's latest."""
+"""Check how recent the images' Debian packages are, and whether their versions were tested."""
 
 from __future__ import annotations
 
@@ -14,33 +14,33 @@ from citadelle.clients import engine
 
 
 def today() -> date:
-    """Return the date that everything here is counted in."""
+    """Return the current date in UTC, in which all package dates are counted."""
     return datetime.now(UTC).date()
 
 
 def confirm(home: Home, images: Iterable[str]) -> None:
-    """Remember that Debian has nothing newer today than these images, named by identifier."""
+    """Record that Debian has no newer packages today for these image IDs."""
     found = {"date": str(today()), "images": sorted(images)}
     files.replace(home.debian, json.dumps(found, indent=1).encode())
 
 
 def remember(home: Home, images: Iterable[str]) -> None:
-    """Note the day of each image's packages: an identifier always names the same layers."""
-    days = {image: str(day) for image, day in _days(home, images).items() if day}
+    """Cache the date of each image's packages; an image ID always names the same layers."""
+    days = {image: str(day) for image, day in _package_dates(home, images).items() if day}
     files.replace(home.image_days, json.dumps(days, indent=1, sort_keys=True).encode())
 
 
-def _days(home: Home, images: Iterable[str]) -> dict[str, date | None]:
+def _package_dates(home: Home, images: Iterable[str]) -> dict[str, date | None]:
     noted = json.loads(home.image_days.read_bytes()) if home.image_days.is_file() else {}
     return {one: date.fromisoformat(noted[one]) if one in noted else _made(one) for one in images}
 
 
 def as_of(home: Home, images: set[str]) -> date | None:
-    """Return the day up to which all these images hold Debian's corrections; None if unknown.
+    """Return the date up to which all these images have Debian's fixes, or None if unknown.
 
-    That of their packages, or of a later `update --check` that found nothing.
+    It is the date of their packages, or of a later `update --check` that found nothing newer.
     """
-    made = [*_days(home, images).values()]
+    made = [*_package_dates(home, images).values()]
     if not made or None in made:
         return None
     oldest = min(day for day in made if day)
@@ -52,10 +52,10 @@ def as_of(home: Home, images: set[str]) -> date | None:
 
 @functools.cache
 def _made(image: str) -> date | None:
-    """Return the day of an image's oldest layer made by apt: the builder may have reused it."""
+    """Return the date of an image's oldest apt layer, which may come from the build cache."""
     try:
         layers = engine.images.history(image)
-    except CitadelleError:  # removed while its container runs on
+    except CitadelleError:  # the image was removed while its container still runs
         return None
     days = [one.created for one in layers if "apt-get update" in one.command]
     return min(days).date() if days else None

@@ -1,4 +1,4 @@
-"""Images made: a base, Patroni's wheels, then one image per role; or taken from who has them."""
+"""Build the base image, Patroni's wheels and each role's image, or fetch images built elsewhere."""
 
 from __future__ import annotations
 
@@ -38,26 +38,27 @@ from citadelle.model.topology.machine import Machine
 # Shared by every cluster of the checkout: wheels hold nothing of a cluster.
 WHEELS = SITE / "build" / "wheels" / "patroni"
 CONTEXT = SITE / "build" / "images"
-# A slow machine with a slow mirror; a build that takes longer is stuck.
+# Enough for a slow machine with a slow mirror; a build that takes longer is stuck.
 BUILD_SECONDS = 1800
-# An interrupted build goes on with the packages that it began with, if they are no older.
+# An interrupted build resumes with the packages that it began with, unless they are older than
+# this.
 RESUMED = timedelta(hours=3)
 # The stages that make Patroni's wheels, and that install them.
 WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
-# A build waits for the mirror and the disk as much as it computes.
+# Builds run in parallel, because they wait for the mirror and the disk as much as they compute.
 AT_ONCE = 4
-# The longest chain of stages: started before the others.
+# These stages form the longest chain, so they are started before the others.
 FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
 
 
 def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
-    """Build what is missing; nothing to do when every image is there, or was carried here.
+    """Build the images that neither exist nor came with a bundle.
 
-    ``anew``, those with PostgreSQL in any case, from the packages of the day.
+    With ``anew``, always rebuild the images that contain PostgreSQL, from today's packages.
     """
     follow_edition(cluster.topology)
     timescaledb = "timescaledb" in cluster.settings.preloaded
-    # By identifier: the new image may take the name of an earlier one.
+    # Earlier images are listed by ID, because the new image may take the name of one of them.
     earlier = engine.images.identifiers(f"{cluster.name}/pg").values() if timescaledb else ()
     _adopt(cluster, steps)
     made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
@@ -76,14 +77,14 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
 
 
 def send(cluster: Cluster, steps: Steps) -> None:
-    """Have them on every machine: all, so that one archive serves all machines."""
+    """Send every image to every machine, so that one archive serves them all."""
     names = [images.name(cluster.topology, stage) for stage in images.STAGES]
     machines = dict.fromkeys(cluster.topology.machines, names)
     shipping.ship(machines, _parent(CONTEXT), steps)
 
 
 def take_running(cluster: Cluster, steps: Steps) -> None:
-    """Have here the images that run: made anew, they would replace every container at once."""
+    """Fetch the running images that are missing here: a rebuild would replace every container."""
     found, known = containers.look(cluster)[0], images.known()
     lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
     if lacking:
@@ -92,11 +93,11 @@ def take_running(cluster: Cluster, steps: Steps) -> None:
 
 
 def take(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:
-    """Have here those of some tags, which another workstation made and sent to a machine."""
+    """Fetch from a machine the images with these tags, which another workstation built."""
     own = [one for one in owned(cluster, "image", [machine]) if images.tag_of(one) in tags]
     if not own:
         return
-    # One machine alone does not say what all the others will run.
+    # A single machine is not trusted to decide what all the others will run.
     known = engine.each(cluster.topology.machines, lambda one: shipping.contents(one, own))
     mine = known[machine]
     if other := [m.name for m, theirs in known.items() if theirs != {n: mine[n] for n in theirs}]:
@@ -108,10 +109,10 @@ def take(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps
 
 
 def apart(settings: Settings, folder: Path) -> str:
-    """Have an image that no cluster runs, and return its name: the digest of what it is made of.
+    """Build a folder's image, which no cluster runs, if needed; its tag is its sources' digest.
 
     Raises:
-        CitadelleError: no base image, no mirror of Debian.
+        CitadelleError: when there is neither a base image nor a Debian mirror.
     """
     recipe = hashlib.sha256(settings.base_image.encode())
     for path in sorted(path for path in folder.iterdir() if path.is_file()):
@@ -123,14 +124,14 @@ def apart(settings: Settings, folder: Path) -> str:
 
 
 def renew(cluster: Cluster, steps: Steps) -> None:
-    """Build every image from the packages of the day; in force once all are there, not before."""
+    """Rebuild every image from today's packages; the new edition applies once all are built."""
     edition = _new_edition(cluster.topology)
     _make(cluster, steps, edition, images.missing(cluster.topology, edition))
     _write_edition(edition)
 
 
 def _new_edition(topology: Topology) -> str:
-    """Return an edition for the packages of the day: that of a build just cut short, or another."""
+    """Return the edition of a recently interrupted build, or else a new edition."""
     now = datetime.now(UTC)
     begun = max(images.editions(images.known(), images.name(topology, "pod", "")), default="")
     recent = begun > f"{now - RESUMED:%Y%m%d-%H%M}"
@@ -138,7 +139,7 @@ def _new_edition(topology: Topology) -> str:
 
 
 def follow_edition(topology: Topology) -> None:
-    """Go by the latest edition that is here: another workstation may have made it."""
+    """Switch to the latest edition available here, which another workstation may have built."""
     if (latest := images.latest_edition(topology)) != images.current_edition():
         _write_edition(latest)
 
@@ -151,7 +152,7 @@ def _make(
     cluster: Cluster, steps: Steps, edition: str, stages: Sequence[str], *, cache: bool = True
 ) -> None:
     """Build images of an edition, each as soon as the stages that it needs are built."""
-    # Wheels and build contexts are the checkout's, whatever the cluster.
+    # Wheels and build contexts are shared by all the clusters of the checkout.
     with lock.held(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
         with steps.step("Image de base (Debian 13)"):
             base = debian.base_image(cluster.settings)
@@ -165,7 +166,7 @@ def _make(
                 image = images.name(cluster.topology, stage, edition)
                 _build(stage, arguments, image, labels, cache=cache)
             elif cache:
-                # Into the builder's cache, once: the images that need it share its layers.
+                # Build this stage once into the cache, so the images that need it share its layers.
                 _build(stage, arguments)
 
         with steps.step(f"Images : {', '.join(stages)}"):
@@ -179,7 +180,7 @@ def _dockerfile() -> Dockerfile:
 
 
 def _graph(stages: Sequence[str]) -> dict[str, set[str]]:
-    """Return what each stage waits for."""
+    """Return the dependencies of each stage."""
     recipe = _dockerfile()
     graph = {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
     if WHEEL_INSTALLER in graph:
@@ -189,7 +190,7 @@ def _graph(stages: Sequence[str]) -> dict[str, set[str]]:
 
 
 def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> Iterator[str]:
-    """Yield each stage once it is made; none is started after a failure."""
+    """Build stages in parallel and yield each when done; none is started after a failure."""
     order = TopologicalSorter(graph)
     order.prepare()
     running: dict[Future[None], str] = {}
@@ -207,7 +208,7 @@ def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> It
 
 
 def wheels(cluster: Cluster, steps: Steps) -> str:
-    """Have Patroni's wheels in ``WHEELS``; return the base image that they are for."""
+    """Build Patroni's wheels into ``WHEELS`` if needed; return the base image that they are for."""
     with steps.step("Image de base (Debian 13)"):
         base = debian.base_image(cluster.settings)
     with steps.step("Roues Python de Patroni"):
@@ -222,7 +223,7 @@ def _labels(cluster: Cluster) -> dict[str, str]:
 def _adopt(cluster: Cluster, steps: Steps) -> None:
     """Give this cluster's name and labels to images that airgap-install has verified and loaded.
 
-    Again when a later bundle has replaced one: its name stays as long as docker/ does.
+    This is redone when a later bundle replaces an image, whose name changes only with docker/.
     """
     verified = bundled.verified()
     present = images.known() if verified else set()
@@ -280,7 +281,7 @@ def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
         (Path(scratch) / "requirements.txt").write_text("".join(lines))
         if WHEELS.exists():
             shutil.rmtree(WHEELS)
-        # On the same disk: there whole, or not at all.
+        # The rename is atomic, because both folders are on the same file system.
         Path(scratch).rename(WHEELS)
 
 
@@ -291,7 +292,7 @@ def _parent(path: Path) -> Path:
 
 def _run_pip(builder: str, target: Path) -> None:
     """Run pip in the builder; this container alone gets the host's CA bundle and pip settings."""
-    scratch = Tmpfs(options="exec")  # what pip compiles there, it runs
+    scratch = Tmpfs(options="exec")  # pip runs what it compiles there
     mounts: list[Mount] = [scratch, Bind(str(target), "/wheels")]
     mounts += [Bind(str(images.LOCK), "/requirements.lock", read_only=True)]
     environment = {"HOME": scratch.place}

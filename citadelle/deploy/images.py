@@ -1,7 +1,8 @@
-"""The images, one small one per role: their names, and which are there; image_build.py makes them.
+"""Name the images, one per role, and find which exist, came from a bundle or were exported.
 
-The tag is the digest of what this project puts in, then the *edition* of Debian's packages: when
-`invoke update` last took them anew. An image that exists is what both say.
+A tag is the digest of this project's sources, followed by the *edition* of Debian's packages: the
+time when `invoke update` last refreshed them. An existing image is assumed to match its tag.
+image_build.py builds the images.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID
 
-# The major version that Debian has; these images are others for another one, or more extensions.
+# Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
 DEBIAN_MAJOR, WITH_POSTGRESQL = "17", ("pg", "tools")
 STAGES = (
     *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
@@ -26,9 +27,9 @@ STAGES = (
 )
 SOURCES = ROOT / "docker"
 LOCK = SOURCES / "patroni" / "requirements.lock"
-# dnf: an image apart (citadelle/airgap/dnf.py).
+# dnf is a separate image (citadelle/airgap/dnf.py).
 IGNORED = ("compose.yaml.j2", "__pycache__", "dnf")
-# The date of the index that both come from is not checked: an old one would bring old holes back.
+# The date of their package index is not checked, so minimum versions keep old vulnerabilities out.
 ETCD_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM = "3.5.30", "1.26.1", "18.6"
 PGBACKREST_MINIMUM = "2.60.0"
 ARGUMENTS = {
@@ -38,12 +39,13 @@ ARGUMENTS = {
     "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
     "POSTGRESQL_MINIMUM": POSTGRESQL_MINIMUM,
 }
-# Of the checkout, as docker/ is: each of its clusters gets it at its next `up` or `roll`.
+# The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
+# `roll`.
 EDITION = SITE / "build" / "edition"
 
 
 def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
-    """Return the tag of the images, of the edition in force if none is named."""
+    """Return the images' tag for an edition, by default the current one."""
     s = topology.settings
     return _tag(s.base_image, edition) + (suffix(s) if stage in WITH_POSTGRESQL else "")
 
@@ -54,7 +56,7 @@ def _tag(base: str, edition: str | None) -> str:
 
 
 def suffix(s: Settings) -> str:
-    """Return what follows the tag of all in that of PostgreSQL's images: what .env asks of them."""
+    """Return the tag suffix of PostgreSQL's images, from PG_MAJOR and PG_EXTENSIONS."""
     major = "" if s.pg_major == DEBIAN_MAJOR else f"-pg{s.pg_major}"
     more = hashlib.sha256(" ".join(s.pg_extensions).encode()).hexdigest()[:8]
     return major + (f"-{more}" if s.pg_extensions else "")
@@ -66,7 +68,7 @@ def tag_of(image: str) -> str:
 
 
 def current_edition() -> str:
-    """Return the edition in force; none until the first `update`."""
+    """Return the current edition, which is empty until the first `update`."""
     return EDITION.read_text(encoding="ascii") if EDITION.is_file() else ""
 
 
@@ -80,15 +82,15 @@ def _digest(base: str) -> str:
 
 
 def _sources() -> list[Path]:
-    """Return the files that images are made of; not what Python left beside those it ran."""
+    """Return the files that images are built from, without Python's bytecode caches."""
     found = (path for path in SOURCES.rglob("*") if path.is_file())
     return sorted(p for p in found if not set(p.relative_to(SOURCES).parts) & set(IGNORED))
 
 
 def copy_sources(context: Path) -> None:
-    """Copy them with git's two modes: an installed package may be read-only, or its owner's alone.
+    """Copy the sources into a build context, with the two file modes that git knows.
 
-    COPY keeps modes, which the tag does not cover.
+    An installed package may be read-only or private, and COPY keeps modes, which the tag ignores.
     """
     for source in _sources():
         target = context / source.relative_to(SOURCES)
@@ -105,9 +107,9 @@ def name(topology: Topology, stage: str, edition: str | None = None) -> str:
 
 
 def shipped(stage: str, edition: str | None = None, own: str = "") -> str:
-    """Return the name that an image travels under, from and to a network without Internet.
+    """Return the name that an image has in an air-gap bundle.
 
-    Whatever the base: the other side cannot have another one. ``own`` is the `suffix` of .env.
+    It ignores the base image, which the offline site cannot choose. ``own`` is the tag's `suffix`.
     """
     more = own if stage in WITH_POSTGRESQL else ""
     return f"citadelle-airgap/{stage}:{_tag('', edition)}{more}"
@@ -116,7 +118,7 @@ def shipped(stage: str, edition: str | None = None, own: str = "") -> str:
 def missing(
     topology: Topology, edition: str | None = None, present: set[str] | None = None
 ) -> list[str]:
-    """Return the stages that have no image yet, among those `known`."""
+    """Return the stages that have no image yet in ``present``, by default in the local engine."""
     present, s = present or known(_own(topology)), topology.settings
     common = _tag(s.base_image, edition)  # it reads every source
     tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
@@ -128,7 +130,7 @@ def _own(topology: Topology) -> str:
 
 
 def known(pattern: str = "") -> set[str]:
-    """Return the names of the engine's images, or of those that match: it sizes each one listed."""
+    """Return the names of the engine's images; a pattern is faster, as each match is sized."""
     return {*engine.images.identifiers(pattern)}
 
 
@@ -143,9 +145,9 @@ def size(image: str) -> int:
 
 
 def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
-    """Return the edition to go by: the latest that is here, also from a bundle or another checkout.
+    """Return the latest edition available here, even from a bundle or another checkout.
 
-    An earlier one than in force only where a bundle brought it and there is nothing else.
+    It is older than the current edition only if a bundle brought it and nothing else is available.
     """
     present = present or known(_own(topology))
     own = editions(present, name(topology, "pod", ""))
@@ -156,12 +158,12 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
 
 
 def editions(names: Iterable[str], first: str) -> set[str]:
-    """Return the editions of an image, ``first`` being its name without any."""
+    """Return the editions of an image among ``names``; ``first`` is its name without an edition."""
     return {one.removeprefix(first).removeprefix("-") for one in names if one.startswith(first)}
 
 
 def ready(topology: Topology) -> dict[str, str]:
-    """Return the images that `build` would find, by stage; nothing when it would make one."""
+    """Return the images that a build would reuse, by stage; nothing if one must be built."""
     edition, present = latest_edition(topology), known()
     own = {stage: name(topology, stage, edition) for stage in STAGES}
     asked = suffix(topology.settings)

@@ -1,4 +1,4 @@
-"""The libraries that PostgreSQL can load from an image."""
+"""List an image's PostgreSQL libraries, and carry older TimescaleDB versions into a new image."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from citadelle.clients import engine
 from citadelle.clients.confined import Confined
 from citadelle.deploy import bundled
 
-# A database loads the one of its own version of the extension; Debian ships the latest alone.
+# A database loads the library of its own extension version, but Debian ships only the latest.
 TIMESCALEDB = re.compile(r"(/usr/lib/postgresql/\d+/lib)/timescaledb-(\d+(?:\.\d+)+)\.so")
 
 
@@ -23,19 +23,19 @@ def _paths(image: str) -> list[str]:
 
 
 def names(image: str, major: str) -> set[str]:
-    """Return those of one major version, without folder or suffix."""
+    """Return an image's libraries for one major version, without folder or suffix."""
     folder = PurePosixPath(f"/usr/lib/postgresql/{major}/lib")
     return {path.stem for path in map(PurePosixPath, _paths(image)) if path.parent == folder}
 
 
 def _timescaledb(image: str) -> dict[str, tuple[str, Version]]:
-    """Return the folder and the version of each, by path."""
+    """Return the folder and the version of each TimescaleDB library, by path."""
     found = filter(None, map(TIMESCALEDB.fullmatch, _paths(image)))
     return {one[0]: (one[1], Version(one[2])) for one in found}
 
 
 def keep_timescaledb(image: str, others: Iterable[str]) -> list[str]:
-    """Add to an image the earlier versions that others have; return the files' names."""
+    """Add to an image the older TimescaleDB libraries of other images; return their names."""
     own = _timescaledb(image)
     latest = dict(sorted(own.values()))
     sources = {

@@ -1,4 +1,4 @@
-"""What an image holds, package by package, and what Debian has newer than that."""
+"""List the packages of an image, and ask Debian which of them have updates."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from citadelle.clients import engine
 from citadelle.clients.confined import Confined, Tmpfs
 
 NOBODY = 65534
-# dpkg-query(1): what identifies a package, and its source, which Debian's advisories name; then the
-# Python projects of the role.
+# Lists each Debian package with its source package, which Debian's advisories name (dpkg-query(1)),
+# then the Python projects of the role.
 _READ = r"""
 set -e
 format='deb\t${Package}\t${Version}\t${Architecture}\t${source:Package}\t${source:Version}\n'
 dpkg-query --show --showformat="$format"
 find /opt -maxdepth 5 -name '*.dist-info' -printf 'pypi\t%f\n'
 """
-# What a fix is known by: preferred to any later version that a point release has brought since.
+# This pin priority identifies a security fix, and prefers it to a later point release.
 _SECURITY = 991
-# apt as nobody, on a read-only root. Installed are the packages of a file, not this image's own.
+# Runs apt as nobody on a read-only root, against the given dpkg status files, not the image's own.
 _ASK = rf"""
 set -eu
 mkdir -p /tmp/held /tmp/lists/partial && tar --extract --directory=/tmp/held
@@ -43,13 +43,13 @@ done
 """
 _POLICY = re.compile(r"^(\S+):\n  Installed: (\S+)\n  Candidate: (\S+)\n((?: .*\n)*)", re.MULTILINE)
 _MIRROR_SECONDS = 300
-# Containers that read at the same time: enough for two cores.
+# The number of images that are read in parallel: enough for two cores.
 AT_ONCE = 3
 
 
 @dataclass(frozen=True, order=True)
 class Package:
-    """One thing installed; ``kind`` is the type of its package URL: ``deb`` or ``pypi``."""
+    """An installed package; ``kind`` is the type of its package URL: ``deb`` or ``pypi``."""
 
     kind: str
     name: str
@@ -61,7 +61,7 @@ class Package:
 
 @dataclass(frozen=True, order=True)
 class Newer:
-    """A later version than an installed one; whether it closes a hole, None if nobody told."""
+    """An available update; ``security`` says whether it is a security fix, or None if unknown."""
 
     name: str
     installed: str
@@ -70,20 +70,20 @@ class Newer:
 
 
 def installed(image: str) -> list[Package]:
-    """Return what an image holds; it gets no network."""
-    said = Confined(image, user=NOBODY).run("sh", "-c", _READ)
-    return sorted(_package(*line.split("\t")) for line in said.splitlines())
+    """Return the packages of an image, read in a container without a network."""
+    output = Confined(image, user=NOBODY).run("sh", "-c", _READ)
+    return sorted(_package(*line.split("\t")) for line in output.splitlines())
 
 
 def installed_in(images: Iterable[str]) -> dict[str, list[Package]]:
-    """Return what each of several images holds."""
+    """Return the packages of each of several images."""
     names = sorted(images)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         return dict(zip(names, pool.map(installed, names), strict=True))
 
 
 def record(path: Path, images: Mapping[str, str]) -> None:
-    """Write which packages each image holds, one a line: it outlives the images."""
+    """Write each image's packages to a TSV file, which outlives the images."""
     rows = [("image", "sorte", "nom", "version", "architecture", "source", "version source")]
     found = installed_in(images.values())
     for stage, image in images.items():
@@ -106,14 +106,14 @@ def _package(kind: str, name: str, *about: str) -> Package:
 
 
 def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
-    """Ask Debian for later versions of packages, from the image ``judge`` and its sources.
+    """Ask Debian for updates to packages, using the apt sources of the image ``judge``.
 
     Raises:
-        CitadelleError: a mirror does not answer: nothing can be told then.
+        CitadelleError: when a mirror does not answer, since nothing can be concluded then.
     """
-    asking = Confined(judge, "bridge", NOBODY, mounts=[Tmpfs()], downloads=True)
+    container = Confined(judge, "bridge", NOBODY, mounts=[Tmpfs()], downloads=True)
     try:
-        said = asking.run("sh", "-c", _ASK, stdin=_databases(held), seconds=_MIRROR_SECONDS)
+        output = container.run("sh", "-c", _ASK, stdin=_status_files(held), seconds=_MIRROR_SECONDS)
     except CitadelleError as error:
         raise CitadelleError(
             "Les dépôts Debian n'ont pas répondu : rien ne dit si les images sont à jour. Sans "
@@ -121,15 +121,15 @@ def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
         ) from None
     return {
         Newer(name, old, new, f" {new} {_SECURITY}\n" in versions)
-        for name, old, new, versions in _POLICY.findall(said)
+        for name, old, new, versions in _POLICY.findall(output)
         if new != old
     }
 
 
-def _databases(held: Iterable[Package]) -> bytes:
-    """Return packages as databases of dpkg, as many as one package has versions.
+def _status_files(held: Iterable[Package]) -> bytes:
+    """Return a tar of dpkg status files, as many as needed to list each version of a package.
 
-    Without what they depend on: images need not agree with each other.
+    Dependencies are left out, because the images need not be consistent with each other.
     """
     versions: dict[str, list[Package]] = {}
     for package in sorted({one for one in held if one.kind == "deb"}):

@@ -1,4 +1,4 @@
-"""How each delivered file takes effect: by a reload, at its next use, or else by a restart."""
+"""Decide how a delivered file takes effect: by a reload, at its next use, or by a restart."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class Effect(Enum):
-    """When the reader of a file takes its new content."""
+    """When the consumer of a file picks up its new content."""
 
     RESTART = auto()
     RELOAD = auto()
     NEXT_USE = auto()
 
 
-# Any other file takes a restart: the authorities too, which etcd and Patroni read only once.
+# Any other file needs a restart, including CA certificates, which etcd and Patroni read only once.
 FILES = {
     Role.PG: {
         "pg_hba.conf": Effect.RELOAD,
         PARAMETERS: Effect.RELOAD,
         **dict.fromkeys(directory.FILES, Effect.NEXT_USE),
         "restore.conf": Effect.NEXT_USE,
-        # Only the values that Patroni takes from etcd: see `at_start`.
+        # This covers only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,
     },
     Role.PGBOUNCER: dict.fromkeys(
@@ -44,7 +44,7 @@ FILES = {
 }
 # Roles that keep their certificates in memory; the others read them for each connection.
 CACHES_CERTIFICATES = (Role.PG, Role.GATEWAY, Role.HAPROXY, Role.PGBOUNCER, Role.AGENT, Role.BACKUP)
-# What RELOAD leaves as it is (PgBouncer's SHOW CONFIG, column « changeable »).
+# The settings that RELOAD does not apply (column "changeable" of PgBouncer's SHOW CONFIG).
 POOLER_AT_START = re.compile(
     rb"^(?:listen_|unix_socket_|pkt_buf|so_reuseport|track_extra_).*$", re.MULTILINE
 )
@@ -56,7 +56,7 @@ def is_leaf(path: str) -> bool:
 
 
 def effect(role: Role, path: str) -> Effect:
-    """Return how a change of this file takes effect, its `at_start` part aside."""
+    """Return how a change to this file takes effect, apart from its `at_start` part."""
     if is_leaf(path):
         return Effect.RELOAD if role in CACHES_CERTIFICATES else Effect.NEXT_USE
     return FILES.get(role, {}).get(path, Effect.RESTART)

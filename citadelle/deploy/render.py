@@ -1,6 +1,6 @@
-"""Templates of ``config/`` to text: pure, strict, nothing is written here.
+"""Render the templates of ``config/`` to text. No configuration file is written here.
 
-An undefined name in a template is an error, and what a container reads follows from its role.
+A container's role determines its files. An undefined name in a template is an error.
 """
 
 from __future__ import annotations
@@ -99,8 +99,8 @@ TEMPLATES = {
 }
 
 
-def _compiled() -> FileSystemBytecodeCache | None:
-    """Return Jinja's cache, in a temporary folder that it checks is this account's alone."""
+def _bytecode_cache() -> FileSystemBytecodeCache | None:
+    """Return Jinja's bytecode cache, in a temporary folder that Jinja checks to be private."""
     try:
         return FileSystemBytecodeCache()
     except (OSError, RuntimeError):
@@ -113,7 +113,7 @@ def _environment() -> Environment:
     found = Environment(  # noqa: S701
         loader=FileSystemLoader([ROOT / "config", ROOT / "docker"]),
         undefined=StrictUndefined,
-        bytecode_cache=_compiled(),
+        bytecode_cache=_bytecode_cache(),
         keep_trailing_newline=True,
         trim_blocks=True,
         lstrip_blocks=True,
@@ -131,7 +131,7 @@ def template(name: str, **values: object) -> str:
 
 @cache  # `up` compares, counts and delivers the same texts
 def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapping[str, str]:
-    """Return what the container reads, by file name below ``/etc/citadelle``."""
+    """Return the container's rendered files, by name below ``/etc/citadelle``."""
     values = context.given(topology, container)
     if container.role is Role.PG:
         values["dcs"] = dynamic_configuration(topology)
@@ -165,7 +165,7 @@ def admin_hash(topology: Topology, ca_fingerprint: str) -> str:
 
 
 def page_hash(topology: Topology, ca_fingerprint: str) -> str:
-    """Return the same for the page of the supervision, in bcrypt: Prometheus takes no other."""
+    """Return the hash of the monitoring page's password, in bcrypt as Prometheus requires."""
     salt = hashlib.sha256(ca_fingerprint.encode()).hexdigest()[:21]
     password = topology.settings.watch_password.reveal().encode()
     return bcrypt.hashpw(password, f"$2b$10${salt}.".encode()).decode()

@@ -1,7 +1,7 @@
-"""Secrets as they may have leaked, searched at the speed of ``grep`` in whatever may hold them.
+"""Search data for leaked secrets, in every usual encoding, with ``grep``.
 
-No needle is ever in a command line, in a file or in what is shown: a hit is the name of the
-variable and the place.
+The patterns never appear in a command line, a file or the output: a hit gives only the name of the
+variable and the location.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ from citadelle.model.settings import Settings
 
 Haystack = tuple[str, Iterable[bytes]]
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"  # RFC 1952, 2.3.1; RFC 8878, 3.1.1
-# Characters of base64 that a byte before the secret, or two, share with it (RFC 4648, 4).
+# How many leading base64 characters depend on 0, 1 or 2 bytes before the secret (RFC 4648, 4).
 SHARED = (0, 2, 3)
 ESCAPE = re.compile(r"%[0-9A-F]{2}")
-# What every search is given to find besides the needles: a search that misses it has failed.
+# The name of a control value that is added to every search: a search that misses it has failed.
 WITNESS = "témoin"
 
 
@@ -57,7 +57,7 @@ class Hit:
 
 @dataclass(frozen=True)
 class Result:
-    """What a search found, in how many places and bytes."""
+    """The hits of a search, with the number of locations and of bytes searched."""
 
     hits: tuple[Hit, ...]
     places: int
@@ -65,7 +65,7 @@ class Result:
 
 
 def base64_forms(secret: bytes) -> Iterator[bytes]:
-    """Yield what base64 makes of a secret, alone or inside a longer text, in both alphabets."""
+    """Yield a secret's base64 encodings, alone or inside a longer text, in both alphabets."""
     for before, shared in enumerate(SHARED):
         whole = (before + len(secret)) * 8 // 6
         text = base64.b64encode(b"\0" * before + secret)[shared:whole]
@@ -83,7 +83,7 @@ def forms(secret: bytes) -> frozenset[bytes]:
 
 
 def of_cluster(cluster: Cluster) -> dict[bytes, str]:
-    """Return everything that must be found nowhere: secrets of ``.env``, private keys."""
+    """Return the patterns of all the cluster's secrets: those of ``.env``, and private keys."""
     return {**of_settings(cluster.settings), **of_keys(cluster.home)}
 
 
@@ -94,13 +94,13 @@ def of_settings(settings: Settings) -> dict[bytes, str]:
 
 
 def of_keys(home: Home) -> dict[bytes, str]:
-    """Return what betrays each private key of the operator's disk, authorities' included."""
+    """Return the patterns of each private key on the operator's disk, CA keys included."""
     paths = sorted(home.pki.glob("*/*.key"))
     return {form: f"clé {p.parent.name}/{p.stem}" for p in paths for form in key_forms(p)}
 
 
 def key_forms(path: os.PathLike[str]) -> frozenset[bytes]:
-    """Return the line of the PEM file that is secret through and through, and the number itself.
+    """Return a key's patterns: the PEM line that is entirely secret, and the private number.
 
     The first line of PKCS #8 is the same for all P-256 keys but for its last 12 bytes (RFC 5958).
     """
@@ -111,14 +111,14 @@ def key_forms(path: os.PathLike[str]) -> frozenset[bytes]:
     return frozenset({pem.splitlines()[2], number.hex().encode(), *base64_forms(number)})
 
 
-def search(haystacks: Iterable[Haystack], needles: Mapping[bytes, str]) -> Result:
-    """Search every place for every needle, and for a witness that must be found.
+def search(haystacks: Iterable[Haystack], patterns: Mapping[bytes, str]) -> Result:
+    """Search every location for every pattern, and for a control value that must be found.
 
     Raises:
-        CitadelleError: when grep fails or misses its witness, or when a place cannot be read.
+        CitadelleError: when grep fails or misses the control value, or a location is unreadable.
     """
     witness = secrets.token_hex(32).encode()
-    names = {**needles, witness: WITNESS}
+    names = {**patterns, witness: WITNESS}
     places = chain([(WITNESS, [witness])], haystacks)
     records, starts, end = _grep(names, places)
     offsets = [offset for offset, _ in starts]
@@ -129,14 +129,14 @@ def search(haystacks: Iterable[Haystack], needles: Mapping[bytes, str]) -> Resul
     if Hit(WITNESS, WITNESS) not in hits:
         raise CitadelleError("La recherche de secrets n'a pas trouvé son propre témoin.")
     found = tuple(sorted(hit for hit in hits if hit.name != WITNESS))
-    # One zero byte after each place, and the witness, are not theirs.
+    # The size excludes the control value and the zero byte after each location.
     return Result(found, len(starts) - 1, end - len(starts) - len(witness))
 
 
 def _grep(
     patterns: Iterable[bytes], haystacks: Iterable[Haystack]
 ) -> tuple[bytes, list[tuple[int, str]], int]:
-    """Return grep's ``offset:match`` records, where each place starts, and where all ends."""
+    """Return grep's ``offset:match`` records, the offset of each location, and the total size."""
     grep = shutil.which("grep")
     if grep is None:
         raise CitadelleError("grep introuvable : installez le paquet « grep ».")
@@ -152,7 +152,7 @@ def _grep(
             pass_fds=(memory,),
             env={"LC_ALL": "C"},
         ) as process:
-            records, starts, end = _converse(process, haystacks)
+            records, starts, end = _communicate(process, haystacks)
     finally:
         os.close(memory)
     if process.returncode > 1:
@@ -160,10 +160,10 @@ def _grep(
     return records, starts, end
 
 
-def _converse(
+def _communicate(
     process: subprocess.Popen[bytes], haystacks: Iterable[Haystack]
 ) -> tuple[bytes, list[tuple[int, str]], int]:
-    """Write and read at the same time: either pipe may fill."""
+    """Write to grep and read from it at the same time, because either pipe may fill."""
     stdin, stdout = cast("IO[bytes]", process.stdin), cast("IO[bytes]", process.stdout)
     with ThreadPoolExecutor(1) as reader:
         records = reader.submit(stdout.read)
@@ -172,14 +172,14 @@ def _converse(
         except BrokenPipeError:
             raise CitadelleError("grep s'est arrêté avant la fin de la recherche.") from None
         finally:
-            # Without an end, grep would wait, and so would the reader.
+            # Unless its input is closed, grep waits forever, and so does the reading thread.
             with suppress(BrokenPipeError):
                 stdin.close()
         return records.result(), starts, end
 
 
 def _feed(pipe: IO[bytes], haystacks: Iterable[Haystack]) -> tuple[list[tuple[int, str]], int]:
-    """Write everything, with a zero byte after each place so that no match spans two."""
+    """Write everything, with a zero byte after each location so that no match spans two."""
     position = 0
     starts = []
     for place, content in haystacks:

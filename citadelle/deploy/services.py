@@ -1,4 +1,4 @@
-"""libpq's service file: ``psql service=citadelle``, whatever the ports of this cluster."""
+"""Write the files used on the operator's machine: libpq's service file and the renewal timer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from citadelle.model.cluster import Cluster
 
 
 def write(cluster: Cluster) -> Path:
-    """Write it beside the authority that clients verify; it holds no password."""
+    """Write libpq's service file, for ``psql service=citadelle``; it contains no password."""
     authority = pki.clients_file(cluster.home)
     path = cluster.home.pki / "server" / "pg_service.conf"
     points = {

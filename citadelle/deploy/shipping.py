@@ -1,4 +1,4 @@
-"""Images go from the operator's machine to those that run them: once each, without a registry."""
+"""Transfer images between the operator's machine and the cluster's machines, without a registry."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from citadelle.clients import engine
 from citadelle.model.topology.machine import HERE, Machine
 
 SHIP_SECONDS = engine.images.SECONDS
-# What an image is, whoever keeps it. Not its identifier: that is the configuration's digest for an
-# engine of one kind, the manifest's for one with containerd's store (moby, image/store.go,
+# An image's layers and labels identify it on any engine. Its ID does not: that is the digest of the
+# configuration with the classic store, and of the manifest with containerd's (moby, image/store.go,
 # daemon/containerd/image.go).
 Content = tuple[tuple[str, ...], Mapping[str, str]]
 
 
 def ship(images: Mapping[Machine, Collection[str]], folder: Path, steps: Steps) -> None:
-    """Give each machine those of its images that it has not; ``folder`` holds the archive.
+    """Send each machine the images that it lacks; ``folder`` holds the temporary archive.
 
     Raises:
-        CitadelleError: when one cannot take them; the others have theirs. Started again, it sends
-            what is missing.
+        CitadelleError: when a machine cannot load them; the others keep theirs, and a second run
+            sends only what is missing.
     """
     if not (machines := [machine for machine in images if machine.ssh]):
         return
@@ -44,7 +44,7 @@ def ship(images: Mapping[Machine, Collection[str]], folder: Path, steps: Steps) 
 
 
 def take(names: Collection[str], machine: Machine, folder: Path, steps: Steps) -> None:
-    """Have here what a machine has."""
+    """Fetch images from a machine into the local engine."""
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         archive = Path(scratch) / "images.tar"
         with steps.step(f"Images de {machine.name}"):
@@ -53,7 +53,7 @@ def take(names: Collection[str], machine: Machine, folder: Path, steps: Steps) -
 
 
 def contents(machine: Machine, names: Iterable[str]) -> dict[str, Content]:
-    """Return what the images of these names are, on a machine; nothing of those that it has not."""
+    """Return the layers and labels of those of the named images that a machine has."""
     present = engine.images.identifiers(machine=machine)
     found = {name: engine.images.get(present[name]) for name in names if name in present}
     return {name: (image.layers, image.all_labels) for name, image in found.items()}
@@ -65,21 +65,21 @@ def _ship(names: list[str], machines: list[Machine], folder: Path, steps: Steps)
         archive = Path(scratch) / "images.tar"
         with steps.step(f"Images pour {where}"):
             engine.images.save(names, archive)
-        with steps.step(f"Envoi à {where} ({archive.stat().st_size >> 20} Mio)") as tell:
-            _load(archive, machines, tell)
+        with steps.step(f"Envoi à {where} ({archive.stat().st_size >> 20} Mio)") as report:
+            _load(archive, machines, report)
 
 
-def _load(archive: Path, machines: list[Machine], tell: Callable[[str], None]) -> None:
-    """Have several machines read the archive at once; tell how far each one is."""
+def _load(archive: Path, machines: list[Machine], report: Callable[[str], None]) -> None:
+    """Load the archive on several machines at once, and report the progress of each."""
     size, deadline = archive.stat().st_size, time.monotonic() + SHIP_SECONDS
     with ExitStack() as stack:
         files = {m: stack.enter_context(archive.open("rb", buffering=0)) for m in machines}
-        loads = {m: stack.enter_context(_started(files[m], m)) for m in machines}
+        loads = {m: stack.enter_context(_load_process(files[m], m)) for m in machines}
         while any(load.poll() is None for load in loads.values()) and time.monotonic() < deadline:
             read = {m: os.lseek(file.fileno(), 0, os.SEEK_CUR) for m, file in files.items()}
-            tell(", ".join(f"{m.name} {100 * read[m] // size} %" for m in machines))
+            report(", ".join(f"{m.name} {100 * read[m] // size} %" for m in machines))
             time.sleep(POLL_SECONDS)
-        failed = [_reason(machine, load) for machine, load in loads.items() if load.poll() != 0]
+        failed = [_failure(machine, load) for machine, load in loads.items() if load.poll() != 0]
         for machine, load in loads.items():
             if load.returncode == 0:
                 engine.images.rename_loaded(load.communicate()[0], machine)
@@ -88,8 +88,8 @@ def _load(archive: Path, machines: list[Machine], tell: Callable[[str], None]) -
 
 
 @contextmanager
-def _started(file: IO[bytes], machine: Machine) -> Iterator[subprocess.Popen[str]]:
-    """Start a load, which shares the file's position: that is how far it has read."""
+def _load_process(file: IO[bytes], machine: Machine) -> Iterator[subprocess.Popen[str]]:
+    """Start a load process; it shares the file's offset, which therefore shows its progress."""
     line, pipe = engine.images.load_command(machine), subprocess.PIPE
     with subprocess.Popen(line, stdin=file, stdout=pipe, stderr=pipe, text=True) as load:
         try:
@@ -98,7 +98,7 @@ def _started(file: IO[bytes], machine: Machine) -> Iterator[subprocess.Popen[str
             load.kill()  # does nothing to one that has ended
 
 
-def _reason(machine: Machine, load: subprocess.Popen[str]) -> str:
+def _failure(machine: Machine, load: subprocess.Popen[str]) -> str:
     if load.returncode is None or load.stderr is None:
         return f"{machine.name} : images toujours pas reçues après {SHIP_SECONDS} s."
     return f"{machine.name} : images non reçues : {load.stderr.read().strip()}"

@@ -1,4 +1,4 @@
-"""The systemd units that renew certificates, on the operator's machine."""
+"""Write the systemd units that renew certificates, on the operator's machine."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from citadelle.model.cluster import Cluster
 
 
 def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
-    """Write the service and its timer, and return their paths."""
+    """Write the systemd service and timer that renew certificates, and return their paths."""
     values = {
         "cluster": cluster.name,
-        # Not who runs this, perhaps by sudo: root would run another account's files.
+        # The owner of .env, not the caller: under sudo, root would run another account's files.
         "user": cluster.home.env_file.stat().st_uid,
         "home": _quoted(f"{HOME_VARIABLE}={cluster.home.path}"),
         "root": str(ROOT).replace("%", "%%"),
@@ -36,5 +36,5 @@ def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
 
 
 def _quoted(text: str) -> str:
-    """Return one word of a unit file (systemd.syntax(7); % starts a specifier)."""
+    """Quote one word for a unit file (systemd.syntax(7); % starts a specifier)."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") + '"'

@@ -1,4 +1,4 @@
-"""The tested range of what follows Debian testing, which moves on days when we change nothing."""
+"""Warn when a package from Debian testing, which changes on its own, leaves the tested range."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from citadelle.deploy import images
 from citadelle.deploy.packages import Package
 
-# By Debian package: its usual name, the oldest version, and the last series that was tested.
+# These packages follow Debian testing, so they change even when Citadelle does not. Each has its
+# usual name, its oldest accepted version and the last series that was tested.
 RANGES = {
     "etcd-server": ("etcd", images.ETCD_MINIMUM, "3.5"),
     "pgbouncer": ("PgBouncer", images.PGBOUNCER_MINIMUM, "1.26"),
@@ -21,11 +22,13 @@ ADVICE = (
 
 
 def warnings(held: Iterable[Package]) -> list[str]:
-    """Return, in French, each version that is outside its range, and the way on."""
+    """Return a French warning, with advice, for each version outside its tested range."""
     found = []
     for package, version in sorted({(one.name, one.version) for one in held if one.name in RANGES}):
         name, oldest, last = RANGES[package]
-        if _numbers(version) < _numbers(oldest) or _numbers(version)[:2] > _numbers(last):
+        if _upstream_version(version) < _upstream_version(oldest) or _upstream_version(version)[
+            :2
+        ] > _upstream_version(last):
             found.append(
                 f"{name} {version}, venu de Debian testing, est hors de la plage testée "
                 f"({oldest} à {last}.x). {ADVICE}"
@@ -33,7 +36,7 @@ def warnings(held: Iterable[Package]) -> list[str]:
     return found
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _upstream_version(version: str) -> tuple[int, ...]:
     """Return upstream's numbers, without Debian's epoch and revision (deb-version(7))."""
     found = re.search(r"\d+(\.\d+)+", version.rpartition("+really")[2])
     return tuple(map(int, found[0].split("."))) if found else ()

@@ -1,4 +1,4 @@
-"""Where the operator's tools run: beside the first PostgreSQL whose machine answers."""
+"""Run the operator's tools beside the first PostgreSQL node whose machine is reachable."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from citadelle.model.topology.roles import OPERATOR, TOOLS
 
 
 def command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
-    """Return a command line that runs a program there, in a container that goes with it."""
+    """Return a command line that runs a program in a temporary tools container."""
     compose.ensure(cluster)
-    found = _placed(cluster)
+    found = _with_reachable_tools(cluster)
     return compose.project(found).run_command(
         found.topology.service(TOOLS), *argv, terminal=terminal
     )
 
 
-def _placed(cluster: Cluster) -> Cluster:
-    """Return the cluster with its tools on a machine that answers, and their files there.
+def _with_reachable_tools(cluster: Cluster) -> Cluster:
+    """Return the cluster with its tools on the first reachable machine that has a PostgreSQL.
 
     Raises:
-        CitadelleError: when none does that has a PostgreSQL.
+        CitadelleError: when there is no such machine.
     """
     silent = containers.silent(cluster, cluster.pg)
     if cluster.pg[0] not in silent:
@@ -34,7 +34,7 @@ def _placed(cluster: Cluster) -> Cluster:
 
 
 def beside(cluster: Cluster, node: str) -> Cluster:
-    """Return the cluster with its tools on a node's machine, and their files there."""
+    """Deliver the tools' files to a node's machine; return the cluster with its tools there."""
     if cluster.topology.machine(node) == cluster.topology.machine(TOOLS):
         return cluster
     topology = dataclasses.replace(cluster.topology, tools_on=cluster.topology.machine(node))

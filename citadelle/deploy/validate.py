@@ -1,7 +1,7 @@
-"""Each configuration, checked by the component that will read it, before it is delivered.
+"""Validate each configuration with the component that will read it, before it is delivered.
 
-The files come by the validator's standard input to a tmpfs of its own: what is refused never
-lies where a container that restarts would read it.
+The files reach the validator's own tmpfs through its standard input, so a rejected file is never
+where a restarting container would read it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from citadelle.model.settings import tuning
 from citadelle.model.topology.roles import Container, Role, reader
 
 PLACE = "/etc/citadelle"
-# Each takes a processor of this machine for a second or two.
+# Each validator keeps a processor of this machine busy for a second or two.
 AT_ONCE = 3
 # The component's own validator; etcd and PgBouncer have none.
 HAPROXY = ("haproxy", "-c", "-f", f"{PLACE}/haproxy.cfg")
@@ -28,9 +28,9 @@ VALIDATORS = {
     Role.GATEWAY: HAPROXY,
     Role.HAPROXY: HAPROXY,
 }
-# PostgreSQL starts with the settings on its standard input, and ends: in initdb's first step, which
-# takes a tenth of the time. Its memory is not the cluster's, which runs beside it. A module's
-# settings are only read by a whole server, which then only warns of those that it does not take.
+# Starts PostgreSQL with the settings on standard input, in bootstrap mode: initdb's first step,
+# which takes a tenth of its time. Memory is reduced, because the cluster runs beside it. A module's
+# settings are read only by a full server, which merely warns about those that it rejects.
 START = r"""
 cd /tmp
 cat > base.conf
@@ -50,7 +50,7 @@ if grep -q '^pg_stat_statements\.' base.conf; then
     if grep -q WARNING log; then refused; fi
 fi
 """
-# Then how many huge pages one PostgreSQL needs, and how many the machine has.
+# Also prints how many huge pages one PostgreSQL needs, and how many the machine has.
 PAGES = f"""{START}
 "$0/postgres" -C shared_memory_size_in_huge_pages -D boot "$@" 2> log || refused
 sed -n 's/^HugePages_Total: *//p' /proc/meminfo
@@ -59,12 +59,12 @@ IMAGES = {Role.PG: "pg", Role.GATEWAY: "haproxy", Role.HAPROXY: "haproxy"}
 
 
 def proxies(cluster: Cluster, names: Iterable[str]) -> None:
-    """Check load balancers and gateways; raise CitadelleError with HAProxy's own words."""
+    """Check load balancers and gateways; raise CitadelleError with HAProxy's own message."""
     _check_all(cluster, _of(cluster, names, Role.GATEWAY, Role.HAPROXY))
 
 
 def patroni(cluster: Cluster, names: Iterable[str]) -> None:
-    """Check Patroni's files from inside the pod: its validator wants to reach etcd."""
+    """Check Patroni's files from inside the pod, because its validator must reach etcd."""
     containers = _of(cluster, names, Role.PG)
     if containers:
         settings(cluster)
@@ -72,12 +72,12 @@ def patroni(cluster: Cluster, names: Iterable[str]) -> None:
 
 
 def settings(cluster: Cluster) -> None:
-    """Have an empty PostgreSQL start with what .env sets: the cluster's would not, else."""
+    """Check that an empty PostgreSQL starts with PG_SETTINGS, before the cluster's has to."""
     chosen = dict(cluster.settings.pg_settings)
     if not chosen:
         return
     try:
-        _empty(cluster, images.name(cluster.topology, "pg"), START)
+        _run_trial(cluster, images.name(cluster.topology, "pg"), START)
     except CitadelleError as error:
         raise CitadelleError(f".env : PG_SETTINGS, refusé par PostgreSQL : {error}") from None
     if chosen.get("huge_pages", "try").lower() in ("on", "true", "yes", "1"):
@@ -85,12 +85,12 @@ def settings(cluster: Cluster) -> None:
 
 
 def _huge_pages(cluster: Cluster) -> None:
-    """Refuse to require huge pages that a machine has not set aside: its nodes would not start."""
+    """Refuse huge_pages=on if a machine has reserved too few: its nodes would not start."""
     topology = cluster.topology
     for machine in dict.fromkeys(map(topology.machine, cluster.pg)):
         nodes = [node for node in cluster.pg if topology.machine(node) == machine]
         image = topology.there(images.name(topology, "pg"), nodes[0])
-        each, *there = map(int, _empty(cluster, image, PAGES).split())
+        each, *there = map(int, _run_trial(cluster, image, PAGES).split())
         if (needed := each * len(nodes)) > sum(there):
             raise CitadelleError(
                 f".env : PG_SETTINGS, huge_pages=on : {machine.name} a {sum(there)} grandes pages, "
@@ -99,8 +99,8 @@ def _huge_pages(cluster: Cluster) -> None:
             )
 
 
-def _empty(cluster: Cluster, image: str, script: str) -> str:
-    """Run a script beside an empty PostgreSQL that has the settings of the cluster's."""
+def _run_trial(cluster: Cluster, image: str, script: str) -> str:
+    """Run a script in a temporary PostgreSQL container, passing it the cluster's settings."""
     s, uid = cluster.settings, reader(Role.PG)
     [node] = _of(cluster, cluster.pg[:1], Role.PG)
     text = render.files(cluster.topology, node, "")["postgresql.base.conf"]
@@ -116,7 +116,7 @@ def _of(cluster: Cluster, names: Iterable[str], *roles: Role) -> list[Container]
 
 
 def _check_all(cluster: Cluster, containers: Iterable[Container]) -> None:
-    """Check some at once; the first that is refused is told once all have ended."""
+    """Check containers in parallel; the first error is raised once all checks have ended."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
         list(pool.map(partial(_check, cluster), containers))
 
@@ -124,18 +124,18 @@ def _check_all(cluster: Cluster, containers: Iterable[Container]) -> None:
 def _check(cluster: Cluster, container: Container) -> None:
     name = images.name(cluster.topology, IMAGES[container.role])
     image = cluster.topology.there(name, container.node)
-    holder = cluster.topology.container(f"{container.node}-net")
-    network = f"container:{holder}" if container.role is Role.PG else "none"
+    pause = cluster.topology.container(f"{container.node}-net")
+    network = f"container:{pause}" if container.role is Role.PG else "none"
     program = VALIDATORS[container.role]
     # The account that compose.yaml gives the container: it must be able to read the files.
     uid = reader(container.role)
-    places = (Tmpfs("/run/haproxy"), Tmpfs(PLACE, uid))
-    # Its directories are read-only, and an account 0 without rights cannot write there: they are
-    # made first, and left as they are.
+    mounts = (Tmpfs("/run/haproxy"), Tmpfs(PLACE, uid))
+    # The archive's directories are read-only, and UID 0 without capabilities cannot write in them,
+    # so they are created first and tar leaves their modes alone.
     unpack = f"mkdir {PLACE}/tls && tar -x -C {PLACE} --strip-components=1 --no-overwrite-dir"
     script, files = f"{unpack} && exec {shlex.join(program)}", delivery.tar(cluster, [container])
     try:
-        Confined(image, network, uid, mounts=places).run("sh", "-c", script, stdin=files)
+        Confined(image, network, uid, mounts=mounts).run("sh", "-c", script, stdin=files)
     except CitadelleError as error:
         raise CitadelleError(
             f"Configuration de {container.name} refusée par {program[0]} : {error}\n"

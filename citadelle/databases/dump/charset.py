@@ -1,4 +1,4 @@
-"""SQL as Windows leaves it: a byte order mark, UTF-16, CRLF, the console's code page. Pure."""
+"""Undo what Windows does to SQL: byte order mark, UTF-16, CRLF and console code page. Pure."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump.dump_text import ENCODING
 
 MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
-# In which PowerShell's « > » reads pg_dump's bytes: « é » becomes « ├® ».
+# The code pages in which PowerShell's ">" may decode pg_dump's output, turning "é" into "├®".
 CONSOLES = ("cp850", "cp437", "cp1252")
-# What « é », « è », « à », « ç » and their capitals become there; from UTF-8, then from WIN1252.
+# What é, è, à, ç and their capitals become there, from UTF-8 (True) or from WIN1252 (False).
 MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
 HEAD = 1000
 AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
@@ -26,21 +26,21 @@ def marked(file: io.BufferedReader[Any]) -> str:
 
 
 def console(file: io.BufferedReader[Any]) -> str:
-    """Return the code page in which all of a marked file's UTF-8 was misread, if it was.
+    """Return the code page in which a file with a BOM had its UTF-8 misread, or "".
 
     Raises:
-        CitadelleError: for what was misread, and cannot be told back for sure.
+        CitadelleError: when the text was misread and cannot be restored with certainty.
     """
-    # By code page that fits every line: Western characters that it gives, less the others.
+    # Scores each code page that fits every line: the Western characters it gives, minus the others.
     pages, damage, utf8 = dict.fromkeys(CONSOLES, 0), 0, True
-    for number, line in enumerate(_text(file)):
+    for number, line in enumerate(_decoded_lines(file)):
         if not number and line.startswith(("PGDMP", "toc.dat")):
             raise CitadelleError(f"PowerShell a abîmé cette archive. {AGAIN}")
         if line.isascii():
             utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
             continue
         read = {page: _as_utf8(line, page) for page in pages}
-        pages = {page: pages[page] + _western(text) for page, text in read.items() if text}
+        pages = {page: pages[page] + _western_score(text) for page, text in read.items() if text}
         damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
     if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
         return best
@@ -56,12 +56,12 @@ def _as_utf8(line: str, page: str) -> str:
         return ""
 
 
-def _western(text: str) -> int:
+def _western_score(text: str) -> int:
     plain, known = (len(text.encode(codec, "ignore")) for codec in ("ascii", "cp1252"))
     return (known - plain) - (len(text) - known)
 
 
-def _text(file: io.BufferedReader[Any]) -> Iterator[str]:
+def _decoded_lines(file: io.BufferedReader[Any]) -> Iterator[str]:
     try:
         with io.TextIOWrapper(file, marked(file), newline="\n") as text:
             yield from text
@@ -70,17 +70,17 @@ def _text(file: io.BufferedReader[Any]) -> Iterator[str]:
 
 
 def lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
-    """Return a file's lines as pg_dump wrote them; those of a marked file are in UTF-8."""
+    """Return a file's lines as pg_dump wrote them; a file with a BOM is converted to UTF-8."""
     codec = marked(file)
-    # Of a dump only: a script's literals may mean their CRLF.
+    # CRLF is converted only in a dump: in a script's literals it may be intended.
     start = file.peek(1).decode(codec or "latin1", "ignore")
     crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD])
-    found = _recoded(_text(file), page) if codec else file
+    found = _recoded(_decoded_lines(file), page) if codec else file
     return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
 
 
 def _recoded(text: Iterator[str], page: str) -> Iterator[bytes]:
-    # Only among settings and comments: elsewhere, it may be a row.
+    # The encoding is replaced only among settings and comments: elsewhere the line may be data.
     previous = b""
     for line in text:
         data = line.encode(page or "utf-8")

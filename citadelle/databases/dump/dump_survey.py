@@ -1,4 +1,4 @@
-"""What a dump needs, and what in it only a superuser could load. Pure."""
+"""Survey a dump: find what it needs, and what only a superuser could load. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.databases.dump.dump_text import NAME, Rows, Statement
 from citadelle.model.parsing.quoting import LISTS, listed
 
 QUALIFIED = rf"{NAME}(?:\.{NAME})?"
-# Where a statement names roles: the groups `owner`, `actor`, `grantee` and `subjects`.
+# These patterns capture role names in the groups `owner`, `actor`, `grantee` and `subjects`.
 OWNER = rf"ALTER .* OWNER TO (?P<owner>{NAME});$"
 DEFAULTS = rf"ALTER DEFAULT PRIVILEGES FOR ROLE (?P<owner>{NAME}) "
 ACTOR = rf"SET SESSION AUTHORIZATION (?!DEFAULT;)(?P<actor>{NAME}|'_*');$"
@@ -28,12 +28,12 @@ SERVER = rf"CREATE SERVER ({NAME}) "
 RELATION = (
     r"CREATE (?:UNLOGGED |FOREIGN |MATERIALIZED )?(?:TABLE|VIEW|SEQUENCE) " rf"({NAME}\.{NAME})"
 )
-# About the database itself, not its contents: pg_dump --create.
+# Statements about the database itself rather than its contents (pg_dump --create).
 DATABASE = (
     r"(?:CREATE|ALTER|DROP|COMMENT ON) DATABASE |(?:GRANT|REVOKE) [A-Z, ]+ ON DATABASE "
     rf"|ALTER ROLE {NAME} IN DATABASE |\\connect |\\encoding SQL_ASCII$"
 )
-# What a dump of Citadelle's has of config/postgresql/base.sql.j2, which makes it again.
+# The audit trigger in a dump of a Citadelle database; config/postgresql/base.sql.j2 recreates it.
 TRAIL = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
 RESTRICT = r"\\(?:un)?restrict \w+$"
 ROUTINE = rf"CREATE (?:FUNCTION|PROCEDURE) ({QUALIFIED})\("
@@ -41,12 +41,12 @@ DECIDED = (
     r"GRANT \S*(?:ALL|CREATE)|REVOKE TEMP|ALTER .* (?:CONNECTION LIMIT|IS_TEMPLATE) =|COMMENT "
 )
 ROLE_SETTING = rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"
-# One of pg_catalog's, where it is used; and one of libc's that the database makes.
+# The use of a collation, and the creation of a libc collation.
 COLLATE = rf"(?:COLLATE|collation =) (?:({NAME})\.)?({NAME})"
 COLLATION = (
     rf"CREATE COLLATION {QUALIFIED} \((provider = libc, (?:locale|lc_collate) = ('_*').*)\);"
 )
-# The comment before each object; those that are rights, data or ours are left out.
+# pg_dump's comment before each object, except privileges, data and Citadelle's own objects.
 HEADING = re.compile(
     r"-- Name: (?!citadelle_audit;|LARGE OBJECT |DATABASE |(?:EXTENSION )?plpgsql;|SCHEMA public;)"
     r"(.*); Type: (?!.*(?:ACL|DATA|SET);|BLOB|DATABASE)([A-Z ]+); Schema: (.*); Owner: ?([^;]*)"
@@ -75,16 +75,16 @@ REFUSED = {
 
 @dataclass
 class Survey:
-    """One reading of a dump; ``size`` is that of its rows, ``obstacles`` are French."""
+    """The findings of one pass over a dump; ``size`` is its data size, ``obstacles`` are French."""
 
     name: str = ""
     owner: str = ""
     inventory: Inventory = field(default_factory=Inventory)
     collations: set[str] = field(default_factory=set)
-    # Who is granted CONNECT, and whether PUBLIC lacks it.
+    # The roles that are granted CONNECT, and whether it is revoked from PUBLIC.
     connecting: set[str] = field(default_factory=set)
     closed: bool = False
-    # The statements on the database itself that databases.yml decides instead.
+    # The statements on the database itself that are skipped, because databases.yml decides.
     decided: list[str] = field(default_factory=list)
     version: int = 0
     extensions: dict[str, str] = field(default_factory=dict)
@@ -97,22 +97,22 @@ class Survey:
 
     @property
     def holds_data(self) -> bool:
-        """Whether it has more than extensions."""
+        """Whether the dump contains more than extensions and the public schema."""
         return any(
             "EXTENSION " not in one and one != "SCHEMA public" for one in self.inventory.objects
         )
 
     @classmethod
     def read(cls, lines: Iterable[bytes]) -> Survey:
-        """Read a dump's lines to their end."""
+        """Survey a dump from its lines, reading them all."""
         objects: dict[str, str] = {}
         versions = [0]
 
         def heading(comment: Statement) -> None:
             versions.extend(map(int, re.findall(r"^-- Dumped from \D+(\d+)", comment.text)))
-            if said := HEADING.match(comment.text.replace('"', "")):
-                schema = f"{said[3]}.".removeprefix("-.")
-                objects[f"{said[2]} {schema}{said[1]}"] = "" if said[4] == "-" else said[4]
+            if header := HEADING.match(comment.text.replace('"', "")):
+                schema = f"{header[3]}.".removeprefix("-.")
+                objects[f"{header[2]} {schema}{header[1]}"] = "" if header[4] == "-" else header[4]
 
         found = cls.of(dump_text.read(lines, heading))
         found.inventory.objects, found.version = objects, versions[-1]
@@ -120,7 +120,7 @@ class Survey:
 
     @classmethod
     def of(cls, items: Iterable[Statement | Rows]) -> Survey:
-        """Read its statements and rows."""
+        """Survey a dump from its parsed statements and rows."""
         found = cls()
         for item in items:
             if isinstance(item, Rows):
@@ -159,7 +159,7 @@ class Survey:
             what = " ".join(
                 one.part(found, group).strip() for group in (1, 2, 3, 5) if found[group]
             )
-            # As any version writes it, with or without --quote-all-identifiers.
+            # Normalized across pg_dump versions, with or without --quote-all-identifiers.
             self.inventory.rights.add(
                 (one.name(found, 4), re.sub(r'"|(?<=[(,]) ?(IN )?', "", what))
             )
@@ -188,19 +188,19 @@ class Survey:
 
 
 def options(creation: Statement) -> dict[str, str]:
-    """Return those of a CREATE DATABASE."""
+    """Return the options of a CREATE DATABASE statement."""
     pairs = re.finditer(r"\b(ENCODING|L[A-Z_]+|[A-Z]+_[A-Z]+) (?:= )?('_*'|\w+)", creation.shape)
     return {found[1]: creation.name(found, 2) for found in pairs}
 
 
 def setting(one: Statement, found: re.Match[str], group: int = 1) -> dict[str, str]:
-    """Return the setting that a group names, with the value of the next."""
+    """Return the setting whose name is in a match group and whose value is in the next group."""
     name, items = ".".join(one.names(found, group)).lower(), one.names(found, group + 1)
     return {name: listed(items) if name in LISTS else ", ".join(items)}
 
 
 def collations(one: Statement) -> list[re.Match[str]]:
-    """Return where a statement names the former system's locales, each in the second group."""
+    """Return the matches of the source's locale names in a statement, each name in group 2."""
     if found := one.match(COLLATION):
         return [found]
     used = re.finditer(COLLATE, one.shape)

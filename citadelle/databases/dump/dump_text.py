@@ -1,4 +1,4 @@
-"""The SQL that pg_dump writes, cut into statements as it comes. Pure."""
+"""Split pg_dump's SQL output into statements and COPY data, as a stream. Pure."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ QUOTED = re.compile(
 ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
 SINGLE_BYTE = re.compile(r"LATIN(?:[1-9]|10)|WIN(?:866|874|125[0-8])|ISO_8859_[5-8]")
 COPY = re.compile(rb"COPY .* FROM stdin;", re.DOTALL)
-# A name, in Statement.shape.
+# Matches an identifier in Statement.shape.
 NAME = r'(?:"_*"|\w+)'
 
 
 @dataclass(frozen=True)
 class Rows:
-    """Lines that follow a COPY; ``count`` leaves out the one that ends them."""
+    """A block of COPY data; ``count`` excludes the end-of-data marker."""
 
     data: bytes
     count: int
@@ -42,7 +42,7 @@ class Rows:
 
 @dataclass(frozen=True)
 class Statement:
-    """SQL up to a semicolon, be it inside a rule or BEGIN ATOMIC; or a line for psql."""
+    """SQL up to a semicolon, even one inside a rule or BEGIN ATOMIC; or a psql meta-command."""
 
     text: str
     codec: str = "utf-8"
@@ -54,15 +54,15 @@ class Statement:
 
     @cached_property
     def shape(self) -> str:
-        """The text with underscores for all that is quoted: no name passes for a keyword."""
+        """The text with its quoted parts masked by underscores, so none is taken for a keyword."""
         return QUOTED.sub(lambda m: m[0][0] + "_" * (len(m[0]) - 2) + m[0][-1], self.text)
 
     def match(self, pattern: str) -> re.Match[str] | None:
-        """Match the start of its shape."""
+        """Match a pattern at the start of ``shape``."""
         return re.match(pattern, self.shape, re.DOTALL)
 
     def part(self, found: re.Match[str], group: int | str = 1) -> str:
-        """Return the text of a group, as it is written."""
+        """Return the original, unmasked text of a match group."""
         return self.text[slice(*found.span(group))] if found[group] else ""
 
     def names(self, found: re.Match[str], group: int | str = 1) -> list[str]:
@@ -75,7 +75,7 @@ class Statement:
         return self.names(found, group)[0]
 
     def replaced(self, found: re.Match[str], group: int | str, text: str) -> Statement:
-        """Return it with another text for a group."""
+        """Return a copy of the statement in which a group's text is replaced."""
         start, end = found.span(group)
         return Statement(self.text[:start] + text + self.text[end:], self.codec)
 
@@ -87,10 +87,10 @@ def _unquoted(word: str) -> str:
 def read(
     source: Iterable[bytes], comment: Callable[[Statement], None] = lambda _: None
 ) -> Iterator[Statement | Rows]:
-    """Yield what the lines of a dump hold; comments go to ``comment``.
+    """Yield the statements and rows of a dump, and pass its comments to ``comment``.
 
     Raises:
-        CitadelleError: at the end, unless it is where pg_dump says that it has finished.
+        CitadelleError: at the end, unless the dump ends with pg_dump's completion comment.
     """
     lines, codec, complete = iter(source), "utf-8", False
     for first in lines:
@@ -115,7 +115,7 @@ def read(
 
 
 def _codec(encoding: str) -> str:
-    """Return Python's name for it; with UTF-8, bytes that are something else stay as they are."""
+    """Return Python's codec for an encoding; under UTF-8, invalid bytes are kept unchanged."""
     return encoding.replace("WIN", "cp") if SINGLE_BYTE.fullmatch(encoding) else "utf-8"
 
 
@@ -124,7 +124,7 @@ def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:
     taken: list[bytes] = []
     at, quote = 0, b""
     while True:
-        if quote and (end := _closed(line, at, quote)):
+        if quote and (end := _quote_end(line, at, quote)):
             at, quote = end, b""
         elif not quote and (found := OPENING.search(line, at)) and found[0] != b"--":
             at, quote = found.end(), found[0]
@@ -137,8 +137,8 @@ def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:
                 raise CitadelleError(CUT)
 
 
-def _closed(line: bytes, at: int, quote: bytes) -> int:
-    """Return where a quoted text ends; 0 if not on this line."""
+def _quote_end(line: bytes, at: int, quote: bytes) -> int:
+    """Return the position where a quoted text ends, or 0 if it goes on after this line."""
     if quote in (b"e'", b"E'"):
         return found.end() if (found := ESCAPED.match(line, at)) else 0
     return end + len(quote) if (end := line.find(quote, at)) >= 0 else 0

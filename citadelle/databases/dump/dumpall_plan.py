@@ -1,4 +1,7 @@
-"""What becomes of a pg_dumpall's roles and databases here, and what is left behind. Pure."""
+"""Parse a pg_dumpall file, and plan how its roles and databases are created in the cluster. Pure.
+
+The file contains the roles, then one pg_dump for each database.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ SCRAM = re.compile(r"SCRAM-SHA-256\$\d{1,6}:[\w+/=]+\$[\w+/=]+:[\w+/=]+")
 
 @dataclass
 class Plan:
-    """``taken`` are the databases that will be loaded; ``own`` the settings open to any role."""
+    """A load plan. ``taken`` are the databases to load, ``own`` the settings open to any role."""
 
     settings: Settings
     server: Server
@@ -34,7 +37,7 @@ class Plan:
 
     @cached_property
     def roles(self) -> dict[str, Account]:
-        """Those that are created: not the cluster's namesakes."""
+        """The roles to create, which exclude those named like a role of the cluster."""
         return {
             name: one
             for name, one in self.server.roles.items()
@@ -42,7 +45,7 @@ class Plan:
         }
 
     def owner(self, one: Survey) -> str:
-        """Return a database's: its former one, that of its objects, or else a new role."""
+        """Return a database's owner: its former owner, that of its objects, or a new role."""
         candidates = {one.owner, *one.owners} & self.roles.keys()
         if one.owners - candidates:  # the owner gets what the superuser had
             candidates &= {one.owner, one.name}
@@ -50,32 +53,32 @@ class Plan:
         return role_settings.application(one.inventory, candidates, one.owner, one.name) or free
 
     def databases(self) -> dict[str, dict[str, object]]:
-        """Return their keys for databases.yml."""
+        """Return the databases' entries for databases.yml."""
         return {
             one.name: {"owner": self.owner(one), **loading.declaration(one.name, one)}
             for one in self.taken
         }
 
     def declared_roles(self) -> dict[str, dict[str, object]]:
-        """Return their keys for databases.yml; the dump's own grants give them their rights."""
+        """Return the roles' entries for databases.yml; privileges come from the dump's grants."""
         owners, found = {*map(self.owner, self.taken)}, dict[str, dict[str, object]]()
         groups = {name for name, one in self.roles.items() if "LOGIN" not in one.attributes}
         for name, one in self.roles.items():
             # A member of an owner would act as that owner.
             keys: dict[str, object] = {"groups": [g for g in one.groups if g in groups - owners]}
             if name not in groups:
-                entered = (d.name for d in self._entered(name) if self.owner(d) != name)
+                entered = (d.name for d in self._accessible(name) if self.owner(d) != name)
                 keys["databases"] = dict.fromkeys(entered, str(Profile.CONNECT))
-                keys["settings"] = self._kept(one)
+                keys["settings"] = self._portable_settings(one)
                 keys |= {"connection_limit": one.limit, "expires": self._last_day(one.until)}
             found[f"+{name}" if name in groups else name] = keys
         return found
 
-    def _kept(self, one: Account) -> dict[str, str]:
+    def _portable_settings(self, one: Account) -> dict[str, str]:
         return role_settings.portable({k: v for k, v in one.settings.items() if k in self.own})
 
-    def _entered(self, name: str) -> list[Survey]:
-        """Return the databases that name a role or one of its groups, and let it connect."""
+    def _accessible(self, name: str) -> list[Survey]:
+        """Return the databases that mention a role or one of its groups, and let it connect."""
         family = [name]
         for role in family:
             family += [g for g in self.roles[role].groups if g in self.roles and g not in family]
@@ -95,7 +98,7 @@ class Plan:
         return "1970-01-01"
 
     def creation(self, mark: str) -> str:
-        """Return SQL that creates the roles, without any power, and their memberships."""
+        """Return SQL that creates the roles, without privileged attributes, and their grants."""
         sql = []
         for name, one in self.roles.items():
             words = ["NOINHERIT"] if "NOINHERIT" in one.attributes else []
@@ -110,7 +113,7 @@ class Plan:
         return "\n".join(["BEGIN;", *sql, "COMMIT;"])
 
     def left(self) -> Iterator[str]:
-        """Yield, in French, what is not carried."""
+        """Yield, in French, what is not carried over."""
         yield from self.server.others
         if theirs := sorted(self.server.roles.keys() - self.roles.keys()):
             yield f"rôles {', '.join(theirs)} : ces noms sont au cluster"
@@ -119,11 +122,13 @@ class Plan:
             lost += [f"membre de {group}" for group in one.groups if group not in self.roles]
             login = "LOGIN" in one.attributes
             lost += [
-                f"réglage {key}" for key in one.settings if not (login and key in self._kept(one))
+                f"réglage {key}"
+                for key in one.settings
+                if not (login and key in self._portable_settings(one))
             ]
             if login and not SCRAM.fullmatch(one.verifier):
                 lost.append("son mot de passe, absent ou en MD5 (« invoke db.password »)")
-            if login and not self._entered(name):
+            if login and not self._accessible(name):
                 lost.append("son accès : aucune base ne le nomme")
             if lost:
                 yield f"rôle {name} : {', '.join(lost)}"

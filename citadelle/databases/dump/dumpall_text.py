@@ -1,4 +1,4 @@
-"""What pg_dumpall writes: the roles, then one pg_dump for each database. Pure."""
+"""Parse a pg_dumpall file: the roles, then one pg_dump for each database. Pure."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ FIRST, LAST = (
     b"-- PostgreSQL database cluster dump",
     b"-- PostgreSQL database cluster dump complete",
 )
-# What says nothing of the server: the session's own, and --clean.
+# Statements that do not describe the server: session setup, role comments and --clean.
 NEEDLESS = r"\\|SET |DROP |COMMENT ON ROLE "
 
 
 @dataclass
 class Account:
-    """One role; ``groups`` has, for each that it is in, the options of that GRANT."""
+    """One role of the file; ``groups`` maps each of its groups to the options of that GRANT."""
 
     attributes: set[str] = field(default_factory=set)
     verifier: str = field(default="", repr=False)
@@ -36,7 +36,7 @@ class Account:
 
 @dataclass
 class Server:
-    """One reading of the file; ``others`` are the global statements that are not about roles."""
+    """The contents of the file; ``others`` are the global statements that are not about roles."""
 
     roles: dict[str, Account] = field(default_factory=dict)
     databases: list[Survey] = field(default_factory=list)
@@ -44,7 +44,7 @@ class Server:
 
     @classmethod
     def of(cls, lines: Iterator[bytes]) -> Server:
-        """Read it to its end."""
+        """Parse the whole file."""
         found = cls()
         for between, dump in parts(lines):
             entered = ""
@@ -75,12 +75,12 @@ def _describe(account: Account, one: Statement) -> None:
     elif found := one.match(rf"ALTER ROLE {NAME} WITH ([A-Z ]+)"):
         account.attributes = {*found[1].split()}
         clauses = (r".* PASSWORD ('_*')", r".* VALID UNTIL ('_*')", r".* CONNECTION LIMIT (\d+)")
-        values = (one.name(said) if said else "" for said in map(one.match, clauses))
+        values = (one.name(clause) if clause else "" for clause in map(one.match, clauses))
         account.verifier, account.until, account.limit = values
 
 
 def parts(lines: Iterator[bytes]) -> Iterator[tuple[list[bytes], Lines | None]]:
-    """Yield the lines before each database's dump, and that dump; at last, what follows them."""
+    """Yield each database's dump with the lines before it, then the final lines with None."""
     between: list[bytes] = []
     for line in lines:
         if line.rstrip() != START:
@@ -88,7 +88,7 @@ def parts(lines: Iterator[bytes]) -> Iterator[tuple[list[bytes], Lines | None]]:
             continue
         dump = _dump(chain([line], lines))
         yield between, (one for one in dump)
-        for _ in dump:  # what was not read of it
+        for _ in dump:  # skip what the caller did not read
             continue
         between = []
     if LAST not in map(bytes.rstrip, between):
@@ -104,7 +104,7 @@ def _dump(lines: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def one_database(lines: Iterator[bytes], name: str) -> tuple[Survey, int]:
-    """Return one of the file's databases, with its roles' own settings, and its rank."""
+    """Return a database's survey, with its roles' global settings, and its index in the file."""
     server = Server.of(lines)
     if name not in (names := [one.name for one in server.databases]):
         raise CitadelleError(f"Pas de base « {name} » dans ce fichier ({', '.join(names)}).")

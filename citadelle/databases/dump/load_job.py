@@ -1,15 +1,16 @@
-"""A new database filled from a dump, under another name until it is whole."""
+"""Fill a new database from a dump, under a temporary name until the load is complete."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from itertools import chain
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
+from citadelle.clients.jobs import MEBI
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
 from citadelle.databases.dump import dump_text, load_state, loader
@@ -31,8 +32,8 @@ NOT_LOADED = {
     "pg_cron": f"elle n'existe que dans la base où {FILE} la déclare",
     "timescaledb": "ses tables ne se rechargent que sous un superutilisateur",
 }
-# What the superuser owns, with the rights that a file may give on it: those that everybody has
-# already, and writing where PostGIS expects the application's rows.
+# Selects the superuser's objects, with the privileges that a dump may grant on them: those that
+# PUBLIC already has, and write access where PostGIS expects the application's rows.
 RESERVED = r"""
 SELECT json_agg(json_build_array(key, rights)) FROM (
   SELECT ARRAY['FUNCTION', nspname, proname], CASE
@@ -58,12 +59,13 @@ CLOSED = r"""
 SELECT format('REVOKE CREATE ON SCHEMA %I FROM PUBLIC', nspname) FROM pg_namespace
 WHERE has_schema_privilege('public', oid, 'CREATE') \gexec
 """
-# Ends a last statement, and fails in a transaction that psql would roll back without a word.
+# Ends the last statement, and fails inside an open transaction, which psql would silently roll
+# back.
 SCRIPT_END = b"\n;\nDISCARD ALL;\n"
 RELATIONS = """
 SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f');
 """
-# Objects that a note names, when a whole dump may be the superuser's.
+# A note lists at most this many objects, since the superuser may own the whole dump.
 NAMED = 20
 PUBLIC_CLOSED = 15
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
@@ -71,21 +73,35 @@ OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oi
 
 @dataclass(frozen=True)
 class Outcome:
-    """What was loaded; ``notes`` say, in French, what is otherwise than at the source."""
+    """The result of a load; ``notes`` say, in French, what was changed from the source."""
 
     relations: int
     rows: int
     notes: Sequence[str] = ()
-    # None without a source to compare with.
+    # None when there is no source to compare with.
     differences: Sequence[str] | None = None
 
     def shown(self, name: str) -> str:
-        """Return what a command ends with."""
-        rows = f" ; lignes copiées : {count(self.rows)}" if self.rows else ""  # not by INSERT
-        said = f"« {name} » est prête. Tables, vues et séquences : {count(self.relations)}{rows}."
-        return (
-            said if self.differences is None else f"{said}\n{comparison.verdict(self.differences)}"
+        """Return the summary that a command prints at the end."""
+        rows = f" ; lignes copiées : {count(self.rows)}" if self.rows else ""  # COPY rows only
+        summary = (
+            f"« {name} » est prête. Tables, vues et séquences : {count(self.relations)}{rows}."
         )
+        return (
+            summary
+            if self.differences is None
+            else f"{summary}\n{comparison.verdict(self.differences)}"
+        )
+
+
+def counted(sql: Iterable[bytes], report: Tell) -> Lines:
+    """Yield lines whose total size is unknown, and report how much has been read."""
+    done = due = 0
+    for line in sql:
+        if (done := done + len(line)) > due:
+            due = done + MEBI
+            report(f"{count(done / MEBI)} Mio de SQL")
+        yield line
 
 
 def internal(s: Settings, role: str) -> bool:
@@ -98,12 +114,12 @@ def internal(s: Settings, role: str) -> bool:
 
 @dataclass
 class LoadJob:
-    """One load.
+    """The load of one dump.
 
-    With ``same_roles``, roles that exist here own what they owned. Otherwise the dump gets no hold
-    on any of them, which other databases may trust: what they owned goes to the target's owner.
-    ``strangers`` are granted nothing. ``trusted`` is a dump that we take from a server of ours.
-    Under ``command``, the database is noted once it is whole (unfinished.py).
+    With ``same_roles``, existing roles keep what they owned. Otherwise the dump cannot act as any
+    of them, because other databases may trust them, and their objects go to the target's owner.
+    ``strangers`` are granted nothing. A ``trusted`` dump is one that we take from our own server.
+    With ``command``, the completed load is recorded so that this command can be resumed.
     """
 
     topology: Topology
@@ -115,21 +131,21 @@ class LoadJob:
     strangers: Collection[str] = ()
     command: str = ""
     notes: list[str] = field(default_factory=list)
-    # The roles that the same pg_dumpall has brought: they keep what they owned.
+    # The roles created from the same pg_dumpall: they keep what they owned.
     family: Collection[str] = ()
-    # Not a dump: it is run as it is, by the owner.
+    # True for a plain SQL script, which the owner runs unchanged.
     script: bool = False
-    # Returns SQL that opens the database as another is.
+    # Returns SQL that copies another database's privileges and settings to this one.
     entry: Callable[[], str] = str
 
     def sql(self, sql: str, database: str = LOADER) -> str:
-        """Run SQL of ours as the superuser; none of it reads a table of the dump's."""
+        """Run Citadelle's own SQL as the superuser; it never reads a table of the dump."""
         return run_sql(
             self.topology, self.leader, sql, database=database, seconds=CHECKPOINT_SECONDS
         )
 
     def check(self) -> None:
-        """Raise CitadelleError, naming each, for the things that would be left out."""
+        """Raise CitadelleError listing everything in the dump that could not be loaded."""
         known, problems = extensions.available(self.topology, self.leader), []
         for name in self.survey.extensions:
             if name in NOT_LOADED or name not in known:
@@ -145,10 +161,10 @@ class LoadJob:
             raise CitadelleError("\n  ".join(("Rien n'est chargé, car il manquerait :", *problems)))
 
     @contextmanager
-    def filled(self, creation: str, lines: Lines, tell: Tell) -> Iterator[Outcome]:
-        """Yield once the database ``LOADER``, which ``creation`` makes, is whole.
+    def filled(self, creation: str, lines: Lines, report: Tell) -> Iterator[Outcome]:
+        """Create the database ``LOADER`` with ``creation``, load it, and yield the outcome.
 
-        The body gives it its name: what has not got one is removed.
+        The caller renames the database inside the ``with`` block; otherwise it is dropped.
         """
         self.check()
         loader.clear(self.topology, self.leader)
@@ -156,16 +172,18 @@ class LoadJob:
             roles = self._roles()
             loader.create_roles(self.topology, self.leader, roles)
             self.sql(creation, "postgres")
-            rewriter = self._prepared(roles)
+            rewriter = self._prepare(roles)
             outcome = (
-                self._script(roles, lines) if self.script else self._dump(rewriter, lines, tell)
+                self._load_script(roles, lines)
+                if self.script
+                else self._load_dump(rewriter, lines, report)
             )
             if self.command:
                 load_state.note(self.topology, self.leader, self.command, asdict(outcome))
             yield outcome
         except BaseException as error:
             lines.close()
-            with suppress(CitadelleError):  # a primary that is lost: the next load clears
+            with suppress(CitadelleError):  # if the primary is lost, the next load cleans up
                 loader.clear(self.topology, self.leader)
             if isinstance(error, UnicodeError):
                 raise CitadelleError(
@@ -174,20 +192,20 @@ class LoadJob:
             raise
         loader.clear(self.topology, self.leader)
 
-    def _dump(self, rewriter: Rewriter, lines: Lines, tell: Tell) -> Outcome:
+    def _load_dump(self, rewriter: Rewriter, lines: Lines, report: Tell) -> Outcome:
         def items() -> Iterator[dump_text.Statement | dump_text.Rows]:
             yield from dump_text.read(lines)
-            tell("index, contraintes et statistiques")
+            report("index, contraintes et statistiques")
 
         rows = loader.run(self.topology, self.leader, rewriter.roles, rewriter.sql(items()))
         self._verify(rewriter, rows)
         self._finish(rewriter)
-        self.sql(self.entry() + self._settings(rewriter.roles), "postgres")
-        tell("comparaison")
+        self.sql(self.entry() + self._settings_sql(rewriter.roles), "postgres")
+        report("comparaison")
         notes = (*self.notes, *rewriter.notes)
         return Outcome(len(rewriter.relations), rows, notes, [*self._differences(rewriter)])
 
-    def _script(self, roles: Roles, lines: Lines) -> Outcome:
+    def _load_script(self, roles: Roles, lines: Lines) -> Outcome:
         start = [
             roles.becoming(),
             *(role_settings.assignment(*one) for one in self.target.settings),
@@ -203,45 +221,47 @@ class LoadJob:
         return Outcome(int(self.sql(RELATIONS)), rows)
 
     @property
-    def _former(self) -> str:
-        """The application's role at the source, if one stands out."""
+    def _former_role(self) -> str:
+        """The application's role at the source, or "" if that is ambiguous."""
         found, s = self.survey, self.topology.settings
         if self.trusted or self.family:
             return found.owner if self.trusted else self.target.owner
         roles = {role for role in {found.owner, *found.owners} if role and not internal(s, role)}
-        # With --no-owner, a schema of the database's name tells.
+        # In a dump made with --no-owner, a schema named after the database identifies the role.
         roles = roles or {found.name} - {""}
         return role_settings.application(found.inventory, roles, self.target.owner, found.owner)
 
-    def _settings(self, roles: Roles) -> str:
+    def _settings_sql(self, roles: Roles) -> str:
         if self.same_roles:
             return ""
         source, known = self.survey.inventory, dict(self.target.settings)
         others = source.settings.keys() & {*roles.new, *self.family}
         homes = sorted(role for role in self.survey.owners if f"SCHEMA {role}" in source.objects)
-        path = unlisted(source.settings_of(self._former).get("search_path", ""))
-        if homes := [role for role in homes if role not in (self._former, *self.family, *path)]:
+        path = unlisted(source.settings_of(self._former_role).get("search_path", ""))
+        if homes := [
+            role for role in homes if role not in (self._former_role, *self.family, *path)
+        ]:
             self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
         sql = "".join(role_settings.given(role, LOADER, source.settings[role]) for role in others)
-        return sql + role_settings.carried(source, self._former, roles.owner, LOADER, known)
+        return sql + role_settings.carried(source, self._former_role, roles.owner, LOADER, known)
 
     def _differences(self, rewriter: Rewriter) -> Iterator[str]:
-        """Yield those of pg_dump's two descriptions; `_verify` has counted the rows."""
+        """Compare the schema dumps of source and result; `_verify` has counted the rows."""
         loaded = Source.node(self.topology, self.leader, LOADER)
         result, roles = (
             Survey.read(loaded.dump("--schema-only", "--create")).inventory,
             rewriter.roles,
         )
-        # Applied once it has its name.
+        # The declared settings are applied later, once the database has its final name.
         later = role_settings.parsed([f"{name}={value}" for name, value in self.target.settings])
         result.settings.setdefault(comparison.EVERYBODY, {}).update(later)
         ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
         yield from comparison.differences(
-            self.survey.inventory, result, (self._former, roles.owner), ours
+            self.survey.inventory, result, (self._former_role, roles.owner), ours
         )
         yield from comparison.collations(self.survey.collations, rewriter.encoding)
         if not self.trusted:
-            own = (f" TO {self._former};", f" TO {identifier(self._former)};")
+            own = (f" TO {self._former_role};", f" TO {identifier(self._former_role)};")
             yield from (
                 f"Non repris : {one}" for one in self.survey.decided if not one.endswith(own)
             )
@@ -268,7 +288,7 @@ class LoadJob:
         if brought := sorted(new - {owner}):
             self.notes.append(f"Rôles créés, sans connexion : {', '.join(brought)}.")
         kept = (found.owners | found.actors) - barred - ignored - {owner}
-        # A clone's strangers are its source's accounts; a file does not say whose it was.
+        # A clone's strangers are its source's accounts; a file does not say which were those.
         former = [role for role in given if not self.strangers or role in self.strangers]
         return replace(
             Roles(owner, frozenset(kept), frozenset(merged), frozenset(ignored), frozenset(new)),
@@ -277,8 +297,8 @@ class LoadJob:
             same=self.same_roles,
         )
 
-    def _prepared(self, roles: Roles) -> Rewriter:
-        """Make the extensions and the foreign servers, while nothing of the dump is there."""
+    def _prepare(self, roles: Roles) -> Rewriter:
+        """Create the extensions and foreign servers before any SQL of the dump has run."""
         owner, wanted = identifier(roles.owner), self.survey.extensions
         schemas = {"public", *(name for name in wanted.values() if name != "pg_catalog")}
         self.sql(
@@ -329,6 +349,6 @@ class LoadJob:
             return
         if opened := self.sql(OPEN + CLOSED).splitlines():
             self.notes.append(f"PUBLIC ne crée plus rien dans le schéma {', '.join(opened)}.")
-        if roles.kept and not self.family:  # all of them new, with nothing elsewhere
+        if roles.kept and not self.family:  # all of them are new and own nothing elsewhere
             owners = ", ".join(map(identifier, roles.kept))
             self.sql(f"GRANT {owners} TO {identifier(roles.owner)};")

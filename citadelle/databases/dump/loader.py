@@ -1,8 +1,8 @@
-r"""The session that runs a dump: a role without powers, in a container without rights.
+r"""Run a dump as an unprivileged role, in a confined container.
 
-A dump is somebody's code, and so are the defaults, checks and index expressions that its rows set
-off. The role really logs in, so that no RESET leads back to the superuser; psql refuses its own
-commands (``\restrict``). One load at a time: the callers hold the operator's lock.
+A dump is untrusted code, and so are the defaults, checks and index expressions that its rows
+trigger. The role logs in directly, so that no RESET leads back to the superuser, and psql rejects
+meta-commands (``\restrict``). Only one load runs at a time: callers hold the operator's lock.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from citadelle.databases.dump.rewrite import Roles
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
-# The role (config/postgresql/pg_hba.conf.j2), and the database until it is whole.
+# The name of the role (config/postgresql/pg_hba.conf.j2), and of the database during the load.
 LOADER = "citadelle_load"
-# Whoever is given an object must be able to create it; the dump's own grants come last.
+# This group lets owners create objects, as OWNER TO requires; the dump's own grants come last.
 CREATORS = "citadelle_load_owners"
 # The empty database that a loaded one has replaced.
 REPLACED = "citadelle_load_replaced"
-# By which a role that came with a dump is known.
+# The role comment that identifies a role as created for a dump.
 BROUGHT = "Citadelle : venu avec un pg_dump"
 NOBODY = 65534
 UNLIMITED = {
@@ -58,21 +58,21 @@ AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) \\gexec
 
 
 def clear(topology: Topology, leader: str) -> None:
-    """Remove what a load left, killed or not, and the dumps' roles that nothing names."""
+    """Remove the leftovers of a load, even a killed one, and the unused roles created for dumps."""
     declared = ", ".join(literal(role.name) for role in topology.settings.catalog.roles)
     run_sql(topology, leader, CLEARED.format(declared), seconds=CHECKPOINT_SECONDS)
 
 
 def confined(topology: Topology, leader: str, network: str = "none", *mounts: Mount) -> Confined:
-    """Return a container of the primary's image, on its machine, with none of its files."""
+    """Return a container of the primary's image, on its machine, without access to its files."""
     node = topology.container(leader)
     image = engine.containers.get(node).image_id
-    # Docker would keep a copy of all that goes through it.
+    # Logging is off, because Docker would keep a copy of all the data that passes through.
     return Confined(image, network, NOBODY, mounts=mounts, logged=False, init=True)
 
 
 def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
-    """Create those that a dump needs, without login."""
+    """Create the roles that a dump needs, without LOGIN."""
     sql = "".join(
         f"CREATE ROLE {name}; COMMENT ON ROLE {name} IS '{BROUGHT}';\n"
         for name in map(identifier, sorted(roles.new))
@@ -81,27 +81,27 @@ def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
 
 
 def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> int:
-    """Run a dump in the database of the load, and analyze it; return the rows that COPY took."""
-    password, ungranted, rows = _admit(topology, leader, roles), [], 0
-    # The container mounts no file, so no authority: SCRAM bound to TLS authenticates the server.
-    place = (
+    """Run a dump in the temporary database, then ANALYZE; return the number of rows copied."""
+    password, ungranted, rows = _create_loader(topology, leader, roles), [], 0
+    # No CA file is mounted: SCRAM with channel binding authenticates the server.
+    dsn = (
         f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
         "sslmode=require channel_binding=require client_encoding=UTF8"
     )
 
-    def feed(entry: IO[bytes]) -> None:
-        entry.write(f"{password}\n\\restrict {secrets.token_hex(32)}\n".encode())
-        entry.writelines(sql)
-        entry.write(LAST)
+    def feed(pipe: IO[bytes]) -> None:
+        pipe.write(f"{password}\n\\restrict {secrets.token_hex(32)}\n".encode())
+        pipe.writelines(sql)
+        pipe.write(LAST)
 
-    def heard(message: str) -> None:
+    def on_message(message: str) -> None:
         if any(warning in message for warning in UNGRANTED):
             ungranted.append(message)
 
-    box = confined(topology, leader, f"container:{namespace.holder(topology, leader)}")
-    argv, line = box.command("sh", "-c", PSQL, "sh", place, stdin=True), b""
+    container = confined(topology, leader, f"container:{namespace.holder(topology, leader)}")
+    argv, line = container.command("sh", "-c", PSQL, "sh", dsn, stdin=True), b""
     try:
-        with pipes.through("Le chargement", argv, feed, heard) as lines:
+        with pipes.through("Le chargement", argv, feed, on_message) as lines:
             for line in lines:
                 rows += int(line[5:]) if line[:5] == b"COPY " and line[5:-1].isdigit() else 0
     except CitadelleError as error:
@@ -111,12 +111,12 @@ def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> 
         raise CitadelleError("\n".join(("Des droits n'ont pas pu être repris :", *ungranted)))
     if line != b"ANALYZE\n":
         raise CitadelleError("Le chargement s'est arrêté avant la fin du dump.")
-    _dismiss(topology, leader, roles)
+    _drop_loader(topology, leader, roles)
     return rows
 
 
-def _admit(topology: Topology, leader: str, roles: Roles) -> str:
-    """Create the role; its password, returned, opens nothing after ten minutes."""
+def _create_loader(topology: Topology, leader: str, roles: Roles) -> str:
+    """Create the loader role and return its password, which expires after ten minutes."""
     password = secrets.token_hex(32)
     owners = ", ".join(map(identifier, sorted({roles.owner, *roles.kept})))
     settings = "".join(f"ALTER ROLE {LOADER} SET {k} = {v};\n" for k, v in UNLIMITED.items())
@@ -137,7 +137,7 @@ COMMIT;
     return password
 
 
-def _dismiss(topology: Topology, leader: str, roles: Roles) -> None:
+def _drop_loader(topology: Topology, leader: str, roles: Roles) -> None:
     sql = f"""{ENDED}
 REASSIGN OWNED BY {LOADER} TO {identifier(roles.owner)};
 DROP OWNED BY {LOADER};

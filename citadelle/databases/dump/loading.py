@@ -1,4 +1,8 @@
-"""A pg_dump file loaded as a new database, or in the place of an empty one."""
+"""Create a database on the primary from a dump file, or by copying one from a server of ours.
+
+A dump file may also replace an empty database. In a copy, the source's superuser only reads, since
+pg_dump runs none of a database's code. Both are loaded by an unprivileged role (loader.py).
+"""
 
 from __future__ import annotations
 
@@ -23,8 +27,8 @@ from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER
 from citadelle.model.topology import Topology
 
-# A few of the things that it holds, but for its extensions and what databases.yml gives it;
-# then the extensions' tables that have rows which pg_dump would write. TimescaleDB fills its own.
+# Selects a few objects of a database, ignoring its extensions and what databases.yml creates; then
+# the extension tables with rows that pg_dump would write. TimescaleDB fills its own tables.
 CONTENTS = r"""
 WITH own (class, object) AS (
   SELECT classid, objid FROM pg_depend
@@ -47,7 +51,7 @@ WHERE c.oid = relation AND relkind = 'r' AND extname <> 'timescaledb' \gexec
 
 
 def require_empty(topology: Topology, leader: str, name: str) -> None:
-    """Raise CitadelleError when a database holds something."""
+    """Raise CitadelleError unless a database is empty."""
     if found := run_sql(topology, leader, CONTENTS, database=name).splitlines():
         raise CitadelleError(
             f"« {name} » n'est pas vide ({', '.join(found)}…) : --base en nomme une autre."
@@ -55,10 +59,10 @@ def require_empty(topology: Topology, leader: str, name: str) -> None:
 
 
 def declaration(name: str, survey: Survey) -> dict[str, object]:
-    """Return the keys of databases.yml for what a dump says of its database.
+    """Return the databases.yml entry that matches a dump's encoding, locale and settings.
 
     Raises:
-        CitadelleError: for an encoding or a locale that the file does not take.
+        CitadelleError: for an encoding or a locale that databases.yml does not accept.
     """
     options = survey.inventory.options
     keys = {"encoding": options.get("ENCODING", ""), **_locale(options)}
@@ -72,13 +76,13 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
     settings: dict[str, str] = {}
     theirs = survey.inventory.settings_of(comparison.EVERYBODY)
     for key, value in role_settings.portable(theirs, one.encoding).items():
-        with suppress(CitadelleError):  # the comparison names it
+        with suppress(CitadelleError):  # the comparison reports it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
     return {key: getattr(one, key) for key in keys} | {"settings": settings}
 
 
 def _locale(options: Mapping[str, str]) -> dict[str, str]:
-    """Return the keys that sort as the source did; by ICU where the image lacks its locale."""
+    """Return the keys that reproduce the source's sort order; ICU replaces a missing locale."""
     encoding, both = options.get("ENCODING", ""), options.get("LOCALE", "")
     collate, letters = options.get("LC_COLLATE", both), options.get("LC_CTYPE", both)
     if encoding == "SQL_ASCII" or not collate:
@@ -95,70 +99,70 @@ def _locale(options: Mapping[str, str]) -> dict[str, str]:
     return {"locale": locale} | ({"lc_ctype": ctype} if ctype != usual else {})
 
 
-def _creation(topology: Topology, leader: str, target: Database) -> str:
-    """Return SQL that makes the database of the load: as the empty one is, if there is one."""
+def _creation_sql(topology: Topology, leader: str, target: Database) -> str:
+    """Return SQL that creates the temporary database, like the one it will replace, if any."""
     if target.name in declared.look(topology, leader).databases:
         return Source.node(topology, leader, target.name).ask(transfer.CREATION)
     return declared.creation(topology.settings, replace(target, name=LOADER))
 
 
 def announced(topology: Topology, leader: str, target: Database, survey: Survey) -> Iterator[str]:
-    """Yield the encoding and the locales that will not be the source's."""
-    here = dump_survey.options(Statement(_creation(topology, leader, target)))
+    """Yield how the encoding and the locales will differ from the source's."""
+    here = dump_survey.options(Statement(_creation_sql(topology, leader, target)))
     yield from comparison.substitutions(survey.inventory.options, here)
     yield from comparison.collations(survey.collations, here["ENCODING"])
 
 
-def load(work: LoadJob, sql: Lines, tell: Tell) -> Outcome:
-    """Create a database from a dump; one that is there, and empty, is replaced at the end.
+def load(job: LoadJob, sql: Lines, report: Tell) -> Outcome:
+    """Create a database from a dump; an existing empty database is replaced at the end.
 
     Raises:
         CitadelleError: when anything would be missing; nothing has changed then.
     """
-    topology, leader, target, survey = work.topology, work.leader, work.target, work.survey
+    topology, leader, target, survey = job.topology, job.leader, job.target, job.survey
     transfer.require_room(topology, survey.size)
-    creation = _creation(topology, leader, target)
+    creation = _creation_sql(topology, leader, target)
     if target.name in declared.look(topology, leader).databases:
-        # The dump's first, in its order and its schemas.
+        # Also install the empty database's extensions; the dump's order and schemas come first.
         there = extensions.installed(topology, leader, target.name)
-        # databases.yml makes these again, once the database has its name.
+        # These are recreated from databases.yml once the database has its final name.
         later = {one.name for one in target.extensions} & NOT_LOADED.keys()
         there = {name: schema for name, schema in there.items() if name not in later}
-        work.survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
+        job.survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
         empty = Source.node(topology, leader, target.name)
-        work.entry = lambda: transfer.entry(empty, declared.look(topology, leader).roles)
-        with work.filled(creation, sql, tell) as outcome:
-            _trace(work)
-            _replace(work)
+        job.entry = lambda: transfer.entry(empty, declared.look(topology, leader).roles)
+        with job.filled(creation, sql, report) as outcome:
+            _enable_audit(job)
+            _replace(job)
         return outcome
-    with work.filled(creation, sql, tell) as outcome:
-        _trace(work)
-        work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+    with job.filled(creation, sql, report) as outcome:
+        _enable_audit(job)
+        job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
 
 
-def _trace(work: LoadJob) -> None:
-    """Trace a declared database's tables now: its accounts enter as soon as it has its name."""
-    if work.target.audited:
-        s, there = work.topology.settings, replace(work.target, name=LOADER)
-        work.sql(render.template("postgresql/base.sql.j2", s=s, d=there, settings=""))
+def _enable_audit(job: LoadJob) -> None:
+    """Set up auditing before the rename, which lets a declared database's accounts connect."""
+    if job.target.audited:
+        s, there = job.topology.settings, replace(job.target, name=LOADER)
+        job.sql(render.template("postgresql/base.sql.j2", s=s, d=there, settings=""))
 
 
-def _replace(work: LoadJob) -> None:
-    """Exchange the two; nobody writes in the former between the last look and its end."""
-    topology, leader, one = work.topology, work.leader, work.target
+def _replace(job: LoadJob) -> None:
+    """Swap the loaded database with the empty one, blocking writes after the last check."""
+    topology, leader, one = job.topology, job.leader, job.target
     name, reader = identifier(one.name), suffixed(one.owner, READER)
-    if f" TO {identifier(reader)};" in work.entry():
-        work.sql(declared.rights(one.owner, reader, writes=False))
+    if f" TO {identifier(reader)};" in job.entry():
+        job.sql(declared.rights(one.owner, reader, writes=False))
     sessions = f"pg_stat_activity WHERE datname = {literal(one.name)}"
     ended = f"SELECT pg_terminate_backend(pid, 60000) FROM {sessions};\n"  # noqa: S608  # a literal
     try:
-        work.sql(f"ALTER DATABASE {name} CONNECTION LIMIT 0;\n{ended}", "postgres")
+        job.sql(f"ALTER DATABASE {name} CONNECTION LIMIT 0;\n{ended}", "postgres")
         require_empty(topology, leader, one.name)
-        work.sql(
+        job.sql(
             f"{ended}BEGIN; ALTER DATABASE {name} RENAME TO {REPLACED}; "
             f"ALTER DATABASE {LOADER} RENAME TO {name}; COMMIT;",
             "postgres",
         )
     finally:
-        work.sql(f"ALTER DATABASE {name} CONNECTION LIMIT -1;", "postgres")
+        job.sql(f"ALTER DATABASE {name} CONNECTION LIMIT -1;", "postgres")

@@ -1,4 +1,8 @@
-"""The SQL of a pg_dump file, whatever its format; pg_restore reads archives, without a network."""
+"""Read the SQL of a dump file, whatever its format.
+
+pg_restore converts archives, in a container without a network. What Windows does to a text file is
+undone: byte order mark, UTF-16, CRLF and the console's code page.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ import shutil
 import tarfile
 import time
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 from functools import cache
@@ -17,22 +21,21 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import count
 from citadelle.clients import jobs, pipes
 from citadelle.clients.confined import Volume
 from citadelle.databases.dump import charset, dump_text, dumpall_text, loader
-from citadelle.databases.dump.load_job import Lines, Tell
+from citadelle.databases.dump.load_job import Lines, Tell, counted
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
 HEAD_LINES = 100
 RESTORE = "exec pg_restore --create --file=-"
-# A directory is first copied beside pg_restore, into a volume that goes with its container.
+# A directory dump is first copied into an anonymous volume of pg_restore's container.
 UNPACKED = f"tar --extract --directory=/tmp && {RESTORE} /tmp"
 
 
-class _Counted(io.FileIO):
-    """A file that tells how far it is read."""
+class _ProgressFile(io.FileIO):
+    """A file that reports how much of it has been read."""
 
     def __init__(self, path: Path, progress: _Progress) -> None:
         super().__init__(path)
@@ -45,25 +48,25 @@ class _Counted(io.FileIO):
 
 
 class _Progress:
-    def __init__(self, total: int, tell: Tell) -> None:
-        self.total, self.tell, self.done, self.began = total, tell, 0, time.monotonic()
+    def __init__(self, total: int, report: Tell) -> None:
+        self.total, self.report, self.done, self.began = total, report, 0, time.monotonic()
 
     def add(self, size: int) -> None:
         self.done += size
-        self.tell(jobs.shown(self.done, self.total, self.done, time.monotonic() - self.began))
+        self.report(jobs.shown(self.done, self.total, self.done, time.monotonic() - self.began))
 
     def open(self, path: Path) -> io.BufferedReader:
-        return io.BufferedReader(_Counted(path, self), jobs.MEBI)
+        return io.BufferedReader(_ProgressFile(path, self), jobs.MEBI)
 
 
 def require(path: Path) -> None:
-    """Raise CitadelleError for what cannot be a dump, or cannot be read twice."""
+    """Raise CitadelleError for a path that cannot be a dump, or cannot be read twice."""
     if not (path / CONTENTS if path.is_dir() else path).is_file():
         raise CitadelleError(f"{path} n'est ni un fichier, ni le dossier d'un pg_dump.")
 
 
 class Kind(Enum):
-    """What wrote a file."""
+    """The kind of an input file: pg_dump output, pg_dumpall output or an SQL script."""
 
     DUMP = auto()
     DUMPALL = auto()
@@ -71,7 +74,7 @@ class Kind(Enum):
 
 
 def kind(path: Path, *, script: bool = False) -> Kind:
-    """Return it; with ``script``, SQL that goes on after a whole pg_dump is one."""
+    """Detect a file's kind; with ``script``, a whole pg_dump and the SQL after it are a script."""
     if path.is_dir():
         return Kind.DUMP
     with _opened(path) as file:
@@ -102,44 +105,44 @@ def console(path: Path) -> str:
         return charset.console(file) if charset.marked(file) else ""
 
 
-def lines(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
-    """Yield the lines of its SQL."""
-    return (_directory if path.is_dir() else _file)(topology, leader, path, tell)
+def lines(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
+    """Yield the SQL lines of a dump file or directory."""
+    return (_directory if path.is_dir() else _file)(topology, leader, path, report)
 
 
-def _directory(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
+def _directory(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
     members = sorted(one for one in path.iterdir() if one.is_file())
-    progress = _Progress(sum(one.stat().st_size for one in members), tell)
+    progress = _Progress(sum(one.stat().st_size for one in members), report)
 
-    def feed(entry: IO[bytes]) -> None:
-        with tarfile.open(fileobj=entry, mode="w|") as archive:
+    def feed(pipe: IO[bytes]) -> None:
+        with tarfile.open(fileobj=pipe, mode="w|") as archive:
             for one in members:
                 header = tarfile.TarInfo(one.name)
                 header.size = one.stat().st_size
                 with progress.open(one) as file:
                     archive.addfile(header, file)
 
-    box = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
-    argv = box.command("sh", "-c", UNPACKED, stdin=True)
+    container = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
+    argv = container.command("sh", "-c", UNPACKED, stdin=True)
     with pipes.through("pg_restore", argv, feed) as sql:
-        yield from counted(sql, tell)
+        yield from counted(sql, report)
 
 
-def _file(topology: Topology, leader: str, path: Path, tell: Tell) -> Lines:
-    with _opened(path, tell) as file:
+def _file(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
+    with _opened(path, report) as file:
         start = file.peek(len(CONTENTS))
         if not start.startswith((CUSTOM, CONTENTS.encode())):
             yield from charset.lines(file, console(path))
             return
-        order = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
-        argv = loader.confined(topology, leader).command("sh", "-c", order, stdin=True)
+        script = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
+        argv = loader.confined(topology, leader).command("sh", "-c", script, stdin=True)
         with pipes.through("pg_restore", argv, lambda to: shutil.copyfileobj(file, to)) as sql:
             yield from sql
 
 
 @contextmanager
-def _opened(path: Path, tell: Tell = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
-    with _Progress(path.stat().st_size, tell).open(path) as file:
+def _opened(path: Path, report: Tell = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
+    with _Progress(path.stat().st_size, report).open(path) as file:
         if not file.peek(len(GZIP)).startswith(GZIP):
             yield file
             return
@@ -150,13 +153,3 @@ def _opened(path: Path, tell: Tell = lambda _: None) -> Iterator[io.BufferedRead
             raise CitadelleError(
                 f"{path} : sa compression est abîmée, ou il est tronqué."
             ) from None
-
-
-def counted(sql: Iterable[bytes], tell: Tell) -> Lines:
-    """Yield lines whose number is not known, and tell how much has passed."""
-    done = due = 0
-    for line in sql:
-        if (done := done + len(line)) > due:
-            due = done + jobs.MEBI
-            tell(f"{count(done / jobs.MEBI)} Mio de SQL")
-        yield line

@@ -1,7 +1,7 @@
-"""A dump made for a superuser, turned into SQL that an ordinary role can run. Pure.
+"""Rewrite a dump that was made for a superuser into SQL that an ordinary role can run. Pure.
 
-Nothing here protects the server: what comes out runs without any power (loader.py). Only
-``Rewriter.later`` goes to the superuser, and holds names and keywords, never an expression.
+This module is not a security boundary: its output runs without privileges (loader.py). Only
+``Rewriter.later`` is run by the superuser; it holds names and keywords, never an expression.
 """
 
 from __future__ import annotations
@@ -30,21 +30,21 @@ EXISTING = (
     r"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) "
     rf"(?:IF NOT EXISTS )?({NAME})"
 )
-# From `invoke db.dump`: the roles are made beforehand.
+# `invoke db.dump` writes these blocks. They are skipped, because the roles are created beforehand.
 CREATED_ROLE = "DO 'BEGIN IF pg_catalog.to_regrole("
-# pg_dump --clean, before anything is created.
+# The statements that pg_dump --clean writes before the first CREATE.
 CLEANING = r"DROP |ALTER [^(]* DROP |SELECT pg_catalog.lo_unlink"
 
 
 @dataclass(frozen=True)
 class Roles:
-    """What becomes of a dump's roles.
+    """How the roles of a dump map to the roles of the cluster.
 
-    The session may become the ``kept`` ones. All that the ``merged`` ones have goes to ``owner``;
-    the ``ignored`` ones are granted nothing; the ``new`` ones do not exist yet.
+    The session may switch to the ``kept`` roles. Everything of the ``merged`` roles goes to
+    ``owner``. The ``ignored`` roles are granted nothing, and the ``new`` ones do not exist yet.
 
-    Among the merged, ``cluster`` has the cluster's own, each with its name here, and ``former`` is
-    the application's at the source. With ``same``, the cluster's own keep what they were granted.
+    Among the merged roles, ``cluster`` maps the internal ones to their names here, and ``former``
+    is the application's role at the source. With ``same``, internal roles keep their grants.
     """
 
     owner: str
@@ -57,21 +57,21 @@ class Roles:
     same: bool = False
 
     def named(self, role: str) -> str:
-        """Return, for SQL, who stands for a role."""
+        """Return the quoted name of the role that replaces a role of the dump."""
         return identifier(self.owner if role in self.merged else role)
 
     def grantee(self, role: str) -> str:
-        """Return, for SQL, who gets what a role was granted."""
+        """Return the quoted name of the role that receives a role's grants."""
         return identifier(self.cluster.get(role, role)) if self.same else self.named(role)
 
     def subject(self, role: str, *, restrictive: bool) -> str:
-        """Return, for SQL, whom a policy names: the owner sees no rows that were another's."""
+        """Return the quoted role for a policy; the owner never gains another role's rows."""
         if role not in self.cluster and (restrictive or role == self.former):
             return self.named(role)
         return identifier(self.cluster.get(role, role))
 
     def becoming(self, role: str = "") -> str:
-        """Return SQL after which the session acts as a role; without one, as at its start."""
+        """Return SQL that switches the session to a role, or by default to its initial role."""
         if role in self.kept:
             return f"SET ROLE {identifier(role)};"
         return "RESET ROLE;" if self.kept and not role else f"SET ROLE {identifier(self.owner)};"
@@ -79,11 +79,11 @@ class Roles:
 
 @dataclass
 class Rewriter:
-    """One pass over a dump.
+    """One rewriting pass over a dump.
 
-    ``present`` has the kind and name of what is made beforehand. ``reserved`` has the objects of
-    the superuser, each with the rights that a file may give on it; a ``trusted`` dump, which we
-    took from a server of ours, gives any.
+    ``present`` holds the kind and name of the objects created beforehand. ``reserved`` maps the
+    superuser's objects to the privileges that a dump may grant on them. A ``trusted`` dump, taken
+    from one of our servers, may grant any privilege.
     """
 
     roles: Roles
@@ -94,14 +94,14 @@ class Rewriter:
     later: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
-    # What was the cluster's own roles', and goes to the owner.
+    # The objects that pass from one of the cluster's internal roles to the owner.
     given: list[str] = field(default_factory=list)
     relations: list[str] = field(default_factory=list)
     rows: int = 0
     begun: bool = False
 
     def sql(self, items: Iterable[Statement | Rows]) -> Iterator[bytes]:
-        """Yield what psql is given."""
+        """Yield the SQL to send to psql."""
         yield f"{self.roles.becoming()}\n".encode()
         for item in items:
             if isinstance(item, Rows):
@@ -113,7 +113,7 @@ class Rewriter:
     def _statement(self, one: Statement) -> str:
         if one.text.startswith("INSERT "):
             return one.text
-        if self._needless(one) or self._publication(one):
+        if self._needless(one) or self._defer_publication(one):
             return ""
         if found := one.match(dump_survey.RELATION):
             self.relations.append(one.part(found))
@@ -122,10 +122,10 @@ class Rewriter:
                 None
             )
             return ""
-        return self._with_roles(self._collated(one))
+        return self._with_roles(self._with_collations(one))
 
-    def _collated(self, one: Statement) -> Statement:
-        """Return it with the image's locales for the former system's."""
+    def _with_collations(self, one: Statement) -> Statement:
+        """Return the statement with the source's locales replaced by the image's."""
         for found in reversed(dump_survey.collations(one)):
             name = one.name(found, 2)
             if not one.match(dump_survey.COLLATION):
@@ -147,12 +147,12 @@ class Rewriter:
             return self._mapping(one, found)
         if found := one.match(dump_survey.POLICY):
             return self._policy(one, found)
-        return self._owned(one)
+        return self._with_owners(one)
 
-    def _owned(self, one: Statement) -> str:
+    def _with_owners(self, one: Statement) -> str:
         found = one.match(dump_survey.DEFAULTS)
         if found and self.trusted and self.roles.same and one.name(found) in self.roles.cluster:
-            # For the owner, they would open all that the application creates from now on.
+            # Moved to the owner, these defaults would expose all the application's future objects.
             self.later.append(one.text)
             return ""
         if (found := one.match(dump_survey.OWNER)) and one.name(found) in self.roles.cluster:
@@ -164,10 +164,10 @@ class Rewriter:
         ):
             if found := one.match(pattern):
                 one = one.replaced(found, 1, named(one.name(found)))
-        return "" if self._right(one) else one.text
+        return "" if self._defer_privilege(one) else one.text
 
     def _mapping(self, one: Statement, found: re.Match[str]) -> str:
-        """Each role makes its own; another's holds a password that is not the owner's."""
+        """Have a role create its own user mapping; the owner must not get another's password."""
         roles, role = self.roles, one.name(found)
         if role not in (roles.owner, roles.former, *roles.kept):
             self.notes[f"Correspondance (USER MAPPING) de {role} non reprise."] = None
@@ -197,8 +197,8 @@ class Rewriter:
         found = one.match(dump_survey.GRANTEE)
         return bool(found and one.name(found) in self.roles.ignored)
 
-    def _publication(self, one: Statement) -> bool:
-        """Leave to the superuser one of all tables, or of a schema."""
+    def _defer_publication(self, one: Statement) -> bool:
+        """Defer to the superuser a publication of all tables, or of a schema."""
         if found := one.match(ALL_TABLES):
             self.present.add(("PUBLICATION", name := one.name(found)))
             actions = ", ".join(re.findall("insert|update|delete|truncate", one.name(found, 2)))
@@ -211,8 +211,8 @@ class Rewriter:
             self.later.append(f"ALTER PUBLICATION {name} ADD TABLES IN SCHEMA {schema};")
         return bool(found)
 
-    def _right(self, one: Statement) -> bool:
-        """Leave to the superuser a right on what is his: an extension's function, for instance."""
+    def _defer_privilege(self, one: Statement) -> bool:
+        """Defer to the superuser a privilege on its objects, such as an extension's function."""
         if not (found := one.match(RIGHT)):
             return False
         names = one.names(found, "object")

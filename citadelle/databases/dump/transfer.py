@@ -1,7 +1,4 @@
-"""A database copied to the primary, from any PostgreSQL of ours, by pg_dump.
-
-The source's superuser only reads: pg_dump runs none of a database's code. For the rest, loader.py.
-"""
+"""Copy a database to the primary with pg_dump, from any PostgreSQL server of ours."""
 
 from __future__ import annotations
 
@@ -15,9 +12,8 @@ from citadelle.clients import engine
 from citadelle.clients.jobs import MEBI
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import declared, role_settings
-from citadelle.databases.dump import reader
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.load_job import LoadJob, Outcome, Tell
+from citadelle.databases.dump.load_job import LoadJob, Outcome, Tell, counted
 from citadelle.databases.dump.loader import LOADER
 from citadelle.databases.source import Source
 from citadelle.model.catalog import Database
@@ -35,14 +31,14 @@ SELECT format(
     ELSE 'LOCALE_PROVIDER libc' END) || '; REVOKE ALL ON DATABASE {LOADER} FROM PUBLIC;'
 FROM pg_database WHERE datname = current_database();
 """  # noqa: S608  # ours
-# Not in a dump without rows.
+# Names the owners and grantees of large objects, which a schema-only dump leaves out.
 LARGE_OBJECTS = """
 SELECT DISTINCT format(CASE deptype WHEN 'o' THEN 'ALTER LARGE OBJECT 0 OWNER TO %I;'
   ELSE 'GRANT ALL ON LARGE OBJECT 0 TO %I;' END, pg_get_userbyid(refobjid))
 FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
 WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
 """
-# Who enters the database, and with which settings; no role is every role.
+# Selects the privileges on the database and its settings; a NULL role means every role.
 ENTRY = """
 SELECT json_build_array(
   ARRAY(SELECT json_build_array(rolname, privilege_type) FROM aclexplode(datacl)
@@ -51,7 +47,7 @@ SELECT json_build_array(
     LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid))
 FROM pg_database d WHERE datname = current_database();
 """
-# The data, and as much for the WAL that writes it.
+# A load needs twice the size of its data: once for the data, and once for the WAL.
 ROOM = 2
 
 
@@ -59,28 +55,29 @@ def copy(
     cluster: Cluster,
     source: Source,
     target: Database,
-    tell: Tell,
+    report: Tell,
     *,
     apart_from: Sequence[str] | None = None,
     command: str = "",
 ) -> Outcome:
-    """Create ``target.name`` on the primary, undeclared, as the source is; the source serves on.
+    """Copy a source, which stays in service, to the primary as the undeclared ``target.name``.
 
-    It has the source's encoding, locale, contents, owners, grants and settings. What a superuser
-    owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The caller
-    holds the operator's lock.
+    The copy has the source's encoding, locale, contents, owners, grants and settings. What a
+    superuser owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The
+    caller holds the operator's lock.
 
-    With ``apart_from``, no role that exists owns anything in it or enters it but ``target.owner``,
-    and those named are granted nothing; the first is the source's owner, whose settings it gets.
+    With ``apart_from``, ``target.owner`` is the only existing role that owns objects or may
+    connect. The listed roles are granted nothing; the first is the source's owner, whose settings
+    are copied.
 
     Raises:
-        CitadelleError: when anything would be missing; there is no such database then.
+        CitadelleError: when anything would be missing; the database is not created then.
     """
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     if target.name in declared.look(topology, leader).databases:
         raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
     require_room(topology, int(source.ask("SELECT pg_database_size(current_database());")))
-    tell("lecture des définitions")
+    report("lecture des définitions")
     others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
     survey = Survey.read(chain(others, source.dump("--schema-only", "--create")))
     survey.owner = former = apart_from[0] if apart_from else target.owner
@@ -89,19 +86,19 @@ def copy(
             settings = survey.inventory.settings
             settings[former] = role_settings.parsed(setconfig) | settings.get(former, {})
     same = apart_from is None
-    work = LoadJob(
+    job = LoadJob(
         topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
     )
-    work.command = command
+    job.command = command
     if same:
-        work.entry = lambda: entry(source, declared.look(topology, leader).roles)
-    with work.filled(source.ask(CREATION), reader.counted(source.dump(), tell), tell) as outcome:
-        work.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+        job.entry = lambda: entry(source, declared.look(topology, leader).roles)
+    with job.filled(source.ask(CREATION), counted(source.dump(), report), report) as outcome:
+        job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
 
 
 def entry(source: Source, roles: Collection[str]) -> str:
-    """Return SQL that opens the database of the load as another is, to these roles at most."""
+    """Return SQL that copies a database's grants and settings, for these roles, to ``LOADER``."""
     rights, settings = json.loads(source.ask(ENTRY))
     sql = "".join(
         f"GRANT {right} ON DATABASE {LOADER} TO {identifier(role)};\n"
@@ -117,20 +114,20 @@ def entry(source: Source, roles: Collection[str]) -> str:
 
 
 def require_room(topology: Topology, size: int) -> None:
-    """Raise CitadelleError unless each node that answers has room for a database of this size."""
+    """Raise CitadelleError unless each reachable node has space for a database of this size."""
     free: dict[str, int] = {}
     for node in topology.pg:
         try:
             data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
-            said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
-        except CitadelleError:  # one that is down copies later
+            output = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
+        except CitadelleError:  # a node that is down catches up later
             continue
-        free[node] = int(said.split()[-1])
-    for node, room in free.items():
+        free[node] = int(output.split()[-1])
+    for node, available in free.items():
         # Nodes of one machine may share a disk.
         sharing = sum(topology.machine(other) == topology.machine(node) for other in free)
-        if (needed := ROOM * size * sharing) > room:
+        if (needed := ROOM * size * sharing) > available:
             raise CitadelleError(
-                f"Pas assez de place sur {node} : {count(room / MEBI)} Mio libres, "
+                f"Pas assez de place sur {node} : {count(available / MEBI)} Mio libres, "
                 f"{count(needed / MEBI)} Mio nécessaires. Rien n'a été touché."
             )

@@ -1,4 +1,4 @@
-"""A database written as SQL that a plain PostgreSQL loads: its roles, and none of the cluster's."""
+"""Dump a database as SQL that a plain PostgreSQL can load, with its roles but not the cluster's."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ NAMING = (
 
 
 def require(path: Path) -> None:
-    """Raise CitadelleError for a file that must not be written."""
+    """Raise CitadelleError if the path exists, or if its suffix suggests an archive format."""
     if os.path.lexists(path):
         raise CitadelleError(f"{path} existe déjà : --to nomme un autre fichier.")
     if path.suffix.lower() in ARCHIVES:
@@ -43,7 +43,7 @@ def require(path: Path) -> None:
 
 @dataclass
 class Dump:
-    """One dump; with ``create``, it makes the database too."""
+    """One dump; with ``create``, its SQL also creates the database."""
 
     settings: Settings
     database: Database
@@ -51,8 +51,8 @@ class Dump:
     create: bool
     rows: int = 0
 
-    def write(self, path: Path, tell: load_job.Tell) -> None:
-        """Write the file, for its owner alone; it takes its name once it is whole and on disk."""
+    def write(self, path: Path, report: load_job.Tell) -> None:
+        """Write the file with mode 0600; it gets its final name once complete and synced."""
         partial, done = path.with_name(f"{path.name}.partial"), 0
         partial.unlink(missing_ok=True)
         try:
@@ -65,7 +65,7 @@ class Dump:
                 packed = path.suffix == ".gz"
                 with gzip.GzipFile("", "wb", 1, file) if packed else nullcontext(file) as target:
                     for data in self._sql(lines):
-                        tell(size(done := done + target.write(data)))
+                        report(size(done := done + target.write(data)))
                 file.flush()
                 os.fsync(file.fileno())
             partial.rename(path)
@@ -87,11 +87,11 @@ class Dump:
         yield "".join(f"{comment.text}\n" for comment in comments).encode()
 
     def _statement(self, one: Statement, created: set[str]) -> str:
-        """Return it after the creation of the roles that it is the first to name."""
+        """Return a statement, preceded by the creation of the roles that it is first to name."""
         if found := one.match(f"ALTER DATABASE {NAME} OWNER TO ({NAME});"):
             one = one.replaced(found, 1, identifier(self.database.owner))
         roles = {one.name(found) for found in map(one.match, NAMING) if found}
-        if re.match(dump_survey.TRAIL, one.text) or any(map(self._ours, roles)):
+        if re.match(dump_survey.TRAIL, one.text) or any(map(self._is_internal, roles)):
             return ""
         for found in filter(None, map(one.match, (dump_survey.POLICY, dump_survey.ACTOR))):
             roles.update(one.names(found))
@@ -100,7 +100,7 @@ class Dump:
         blocks = (f"DO {literal(CREATED.format(literal(name), name))};\n" for name in new)
         return "".join(blocks) + self._server(one)
 
-    def _ours(self, role: str) -> bool:
+    def _is_internal(self, role: str) -> bool:
         own = self.database
         derived = (
             *map(own.holder, SHARED),
@@ -110,7 +110,7 @@ class Dump:
         return role in derived or (load_job.internal(self.settings, role) and role[:3] != "pg_")
 
     def _server(self, one: Statement) -> str:
-        """Return it; a foreign server without the relay by which the pods reach it."""
+        """Return a statement's text; a foreign server loses the relay that the pods go through."""
         found, text = one.match(dump_survey.SERVER), one.text
         for server in self.database.servers:
             if found and server.name == one.name(found):

@@ -1,8 +1,9 @@
-"""A database that comes from another PostgreSQL: copied, then followed, until it is cut over.
+"""Import a database from another PostgreSQL by logical replication, then cut over to it.
 
-PostgreSQL's own logical replication does the work (manual, 29), by a container that leads there and
-nowhere else (config/pod/import.conf.j2). Each row is written with the rights of its table's owner.
-What the former server answers is data, never a part of what is run here.
+The subscription (PostgreSQL manual, 29) connects through a relay container that can reach only the
+source server (config/pod/import.conf.j2). Each row is written with the privileges of its table's
+owner. The source's answers are treated as data, and never become part of the SQL that runs here.
+The two servers' catalogs are compared to report what the copy lacks.
 """
 
 from __future__ import annotations
@@ -28,19 +29,19 @@ from citadelle.databases.imports import import_comparison
 from citadelle.model.catalog import DBA, SHARED
 from citadelle.model.cluster import Cluster
 
-# What docs/exemples/ancien_serveur.sql makes there: an account, and a publication of its name.
+# The name of the role and publication that docs/exemples/ancien_serveur.sql creates at the source.
 THERE = "citadelle"
 SUBSCRIPTION = "citadelle_import"
-# The password stands in what follows: not in the activity, the statistics or the audit trail.
+# Keeps the password out of pg_stat_activity, the statement statistics and the audit trail.
 SILENT = """
 SET track_activities = off; SET pg_stat_statements.track = 'none'; SET pgaudit.log = 'none';
 SET log_min_duration_statement = -1;
 """
-# Transactions that are open there when the copy begins are waited for, in seconds.
+# How long the start of the copy waits for the transactions that are open at the source.
 BEGIN_SECONDS = 300
-# How often the tables are looked at, then the last writes, for which an application waits.
+# Polling intervals: for the table copy, then for the last writes, while the application waits.
 LOOK_SECONDS, SOON_SECONDS = 2.0, 0.1
-# PostgreSQL tries again every five seconds.
+# How far back the log is searched for an error; PostgreSQL retries every five seconds.
 REFUSAL_SECONDS = 30
 
 OWN = f"""
@@ -48,7 +49,7 @@ FROM pg_catalog.pg_subscription s JOIN pg_catalog.pg_database d ON d.oid = s.sub
 WHERE s.subname = '{SUBSCRIPTION}' AND d.datname = pg_catalog.current_database()
 """
 KNOWN = f"SELECT s.subconninfo AS source {OWN}"
-# Doubled quotes: `\connect` takes single ones out of its argument, as out of a name.
+# Double quotes are doubled, because `\connect` strips them from its argument as from a name.
 CONNECT = r"""
 SELECT '"' || replace(:'source', '"', '""') || '"' AS source \gset
 \connect :source
@@ -62,7 +63,7 @@ SELECT pg_catalog.json_build_array(
   (SELECT coalesce(sum(e.apply_error_count + e.sync_error_count), 0)
    FROM pg_catalog.pg_stat_subscription_stats e WHERE e.subid = s.oid)) {OWN};
 """  # noqa: S608  # ours
-# There, as an account without rights: what would be lost, or would stop the copy in its middle.
+# Runs at the source, unprivileged: finds what would be lost or would interrupt the copy.
 OBSTACLES = f"""
 SELECT 'wal' FROM pg_catalog.pg_settings WHERE name = 'wal_level' AND setting <> 'logical'
 UNION ALL SELECT 'tables' WHERE EXISTS (
@@ -86,7 +87,7 @@ TABLES = f"""
 SELECT pg_catalog.to_json(pg_catalog.format('%I.%I', schemaname, tablename))
 FROM pg_catalog.pg_publication_tables WHERE pubname = '{THERE}';
 """  # noqa: S608  # ours
-# Rows that are here already would be there twice.
+# Finds the tables that are missing here, or that are not empty and would get duplicate rows.
 MISPLACED = """
 SELECT name || CASE WHEN pg_catalog.to_regclass(name) IS NULL THEN ' (absente)' ELSE ' (pleine)' END
 FROM pg_catalog.json_array_elements_text({}) AS name
@@ -100,7 +101,7 @@ POSITION = "SELECT pg_catalog.pg_current_wal_lsn();"
 CONFIRMED = """
 SELECT confirmed_flush_lsn >= '{}' FROM pg_catalog.pg_replication_slots WHERE slot_name = '{}';
 """
-# Each says itself whether its value was used.
+# Each sequence is read directly, to get its is_called flag.
 SEQUENCES = r"""
 SELECT pg_catalog.format('SELECT pg_catalog.json_build_array(%L, last_value, is_called) FROM %s',
   one.name, one.name)
@@ -116,26 +117,26 @@ FROM pg_catalog.json_array_elements({}) AS one;
 
 @dataclass(frozen=True)
 class Import:
-    """One database on its way; ``leader`` is the primary, which alone calls the former server."""
+    """The import of one database; ``leader`` is the primary, which alone connects to the source."""
 
     cluster: Cluster
     leader: str
     database: str
 
     def known(self) -> bool:
-        """Tell whether it was begun."""
+        """Tell whether the import has begun, that is, whether its subscription exists."""
         return bool(self._here(f"{KNOWN};"))
 
     def begin(
         self, name: str, password: str, warn: Callable[[Iterable[str]], None] = lambda _: None
     ) -> None:
-        """Start the copy of the database that the former server calls ``name``.
+        """Start copying the database that is called ``name`` on the source server.
 
         Raises:
-            CitadelleError: with what has to be done there, or here, first; nothing is begun then.
+            CitadelleError: with what must first be done on either server; nothing is begun then.
         """
         s = self.cluster.settings
-        way = make_conninfo(
+        dsn = make_conninfo(
             host=s.import_address,
             hostaddr=str(self.cluster.topology.address("import", "pg")),
             port=s.import_port,
@@ -143,44 +144,47 @@ class Import:
             user=THERE,
             password=password,
             connect_timeout=10,
-            # The password proves the server too: whoever stands between knows none (RFC 5802, 6).
+            # Channel binding authenticates the server: an interceptor lacks the password (RFC 5802,
+            # 6).
             sslmode="require",
             channel_binding="require",
         )
-        source = f"SELECT {_literal(way)} AS source"
-        self._nothing_lost(source)
+        source = f"SELECT {_literal(dsn)} AS source"
+        self._require_ready(source)
         tables = _listed(self._there(TABLES, source).splitlines())
         if found := self._here(MISPLACED.format(tables)).splitlines():
             raise CitadelleError(
                 f"Les tables sont à apporter ici, vides (pg_dump --schema-only) : {found[0]}"
                 + (f", et {quantity(len(found) - 1, 'autre')}." if len(found) > 1 else ".")
             )
-        one, (before, former, _) = s.catalog.database(self.database), self._source(source)
+        one, (before, former, _) = s.catalog.database(self.database), self._inspect_source(source)
         here = import_comparison.look(self._here, one.owner)[0]
         warn(comparison.substitutions(before.options, here.options))
         self._here(role_settings.carried(before, former, one.owner, one.name, dict(one.settings)))
-        # synchronous_commit: what the former server is told is here is also on the replica that
-        # would succeed; it sends nothing twice.
+        # With synchronous_commit, whatever is confirmed to the source is also on the failover
+        # candidate. The source never sends a confirmed change again.
         self._here(
             f"{SILENT} SET statement_timeout = '{BEGIN_SECONDS}s';\n"
-            f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION {_literal(way)} PUBLICATION {THERE} "
+            f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION {_literal(dsn)} PUBLICATION {THERE} "
             f"WITH (synchronous_commit = on, slot_name = '{self._slot}');",
             seconds=BEGIN_SECONDS + 10,
         )
 
-    def _source(self, way: str = KNOWN) -> tuple[Inventory, str, list[str]]:
-        """Return what `import_comparison.look` does there, with the application's role."""
+    def _inspect_source(self, dsn_query: str = KNOWN) -> tuple[Inventory, str, list[str]]:
+        """Return the source's inventory, its application role and its unreplicated relations."""
         role = self.cluster.settings.databases[self.database]
-        found, owner, empty = import_comparison.look(partial(self._there, way=way), role)
+        found, owner, empty = import_comparison.look(
+            partial(self._there, dsn_query=dsn_query), role
+        )
         roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
         roles |= {role} & found.settings.keys()
         return found, role_settings.application(found, roles, role, owner), empty
 
     def differences(self, *, rows: bool = False) -> list[str]:
-        """Return what is otherwise here than there; ``rows`` once nobody writes any more."""
+        """Return the differences from the source; pass ``rows`` once writes have stopped."""
         one = self.cluster.settings.catalog.database(self.database)
         (before, former, empty), here = (
-            self._source(),
+            self._inspect_source(),
             import_comparison.look(self._here, one.owner)[0],
         )
         notes = [f"Contenu non copié : {', '.join(empty)}."] if empty else []
@@ -193,52 +197,52 @@ class Import:
         ours = (THERE, "citadelle_audit", DBA, *map(one.holder, SHARED))
         return [*comparison.differences(before, here, (former, one.owner), ours), *notes]
 
-    def follow(self, tell: Callable[[str], None]) -> None:
-        """Wait until all is here that is written there by now; a large database takes hours.
+    def follow(self, report: Callable[[str], None]) -> None:
+        """Wait until the copy has caught up with the source; a large database takes hours.
 
         Raises:
-            CitadelleError: when PostgreSQL refuses what comes.
+            CitadelleError: when PostgreSQL rejects the replicated changes.
         """
-        # Tables that were made there in the meantime.
+        # Adds the tables that were created at the source in the meantime.
         self._here(f"ALTER SUBSCRIPTION {SUBSCRIPTION} REFRESH PUBLICATION;")
         _, _, before = self._state()
         last = ""
         while True:
             tables, ready, errors = self._state()
-            # The first may be that another worker has not left yet, as after a failover.
+            # One error is tolerated: a previous worker may not have exited, as after a failover.
             if errors > before + 1:
                 raise CitadelleError(
-                    f"PostgreSQL refuse ce qui vient : {self._refusal()}. Il essaie encore : "
+                    f"PostgreSQL refuse ce qui vient : {self._last_error()}. Il essaie encore : "
                     "corrigez, puis relancez cette commande."
                 )
             if ready == tables:
                 last = last or self._position()
                 if self._there(CONFIRMED.format(last, self._slot)) == "t":
                     return
-            tell(f"{ready} sur {quantity(tables, 'table')}")
-            # PostgreSQL copies by itself and tells nobody when it is done.
+            report(f"{ready} sur {quantity(tables, 'table')}")
+            # PostgreSQL does not signal the end of the copy, so this polls.
             time.sleep(LOOK_SECONDS if ready < tables else SOON_SECONDS)
 
-    def finish(self, tell: Callable[[str], None]) -> list[str]:
-        """Take the last writes and the sequences, forget the former server; return `differences`.
+    def finish(self, report: Callable[[str], None]) -> list[str]:
+        """Cut over: take the last writes and the sequences, unsubscribe, return `differences`.
 
         Raises:
-            CitadelleError: when somebody still works there; all goes on as before.
+            CitadelleError: when the source still has clients; replication then continues.
         """
-        self._nothing_lost()
-        self._nobody_there()
-        self.follow(tell)
-        self._nobody_there()
+        self._require_ready()
+        self._require_no_clients()
+        self.follow(report)
+        self._require_no_clients()
         self._here(SET_SEQUENCES.format(_listed(self._there(SEQUENCES).splitlines())))
         found = self.differences(rows=True)
         self.leave()
         return found
 
     def leave(self) -> None:
-        """End the subscription; what has come stays.
+        """Drop the subscription; the data already copied stays.
 
         Raises:
-            CitadelleError: when the former server cannot be told: it would keep its WAL for ever.
+            CitadelleError: when the source's slot cannot be dropped: it would retain WAL forever.
         """
         try:
             self._here(f"DROP SUBSCRIPTION {SUBSCRIPTION};")
@@ -255,9 +259,9 @@ class Import:
 
     @property
     def _slot(self) -> str:
-        """Under what name the former server remembers how far this database is.
+        """The name of this database's replication slot on the source server.
 
-        A slot's name has only small letters, digits and « _ ».
+        A slot name may contain only lowercase letters, digits and underscores.
         """
         name = f"{THERE}_{self.database}"
         if re.fullmatch(r"[a-z0-9_]{1,63}", name):
@@ -266,34 +270,34 @@ class Import:
         return f"{re.sub(r'[^a-z0-9]', '_', name.lower())[:54]}_{digest}"
 
     def _state(self) -> tuple[int, int, int]:
-        """Return how many tables there are, how many follow, and how often PostgreSQL refused."""
+        """Return the numbers of subscribed tables, of synchronized tables and of errors."""
         if not (found := self._here(STATE)):
-            # By `--abandon`, from elsewhere.
+            # Another command has run `--abandon` in the meantime.
             raise CitadelleError(f"« {self.database} » ne suit plus l'autre serveur.")
         tables, ready, errors = json.loads(found)
         return tables, ready, errors
 
     def _position(self) -> str:
-        """Return how far the former server has written: a position in its WAL, and nothing else."""
+        """Return the source's current WAL position, after checking that it is a valid LSN."""
         found = self._there(POSITION)
         if not re.fullmatch(r"[0-9A-F]+/[0-9A-F]+", found):
             raise CitadelleError(f"L'ancien serveur répond autre chose qu'une position : {found}")
         return found
 
-    def _refusal(self) -> str:
-        """Return PostgreSQL's last reason, without the rows that its log has beside it."""
+    def _last_error(self) -> str:
+        """Return the last replication error in the log, without the row data logged with it."""
         log = self.cluster.topology.container(f"{self.leader}-log")
         lines = engine.logs(log, f"{REFUSAL_SECONDS}s").splitlines()
         entries = [json.loads(line) for line in lines if '"logical replication' in line]
         reasons = [entry["message"] for entry in entries if entry["error_severity"] == "ERROR"]
         return reasons[-1] if reasons else f"voir « invoke logs --node {self.leader} »"
 
-    def _nothing_lost(self, way: str = KNOWN) -> None:
-        if found := self._there(OBSTACLES, way).split():
+    def _require_ready(self, dsn_query: str = KNOWN) -> None:
+        if found := self._there(OBSTACLES, dsn_query).split():
             reasons = " ; ".join(REMEDIES.get(word, word) for word in found)
             raise CitadelleError(f"L'ancien serveur n'est pas prêt : {reasons}.")
 
-    def _nobody_there(self) -> None:
+    def _require_no_clients(self) -> None:
         if found := self._there(SESSIONS).splitlines():
             raise CitadelleError(
                 f"L'ancien serveur a encore des clients dans cette base : {', '.join(found)}. "
@@ -305,9 +309,9 @@ class Import:
         topology = self.cluster.topology
         return run_sql(topology, self.leader, text, database=self.database, seconds=seconds).strip()
 
-    def _there(self, text: str, way: str = KNOWN) -> str:
-        """Run SQL on the former server; ``way`` selects its address, which PostgreSQL keeps."""
-        return self._here(f"{SILENT}{way} \\gset\n{CONNECT}{text}")
+    def _there(self, text: str, dsn_query: str = KNOWN) -> str:
+        """Run SQL on the source server; ``dsn_query`` selects its connection string."""
+        return self._here(f"{SILENT}{dsn_query} \\gset\n{CONNECT}{text}")
 
 
 def _literal(text: str) -> str:

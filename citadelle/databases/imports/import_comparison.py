@@ -1,4 +1,4 @@
-"""A database on its way by logical replication, read from both servers' catalogs."""
+"""Read the catalogs of both servers, to compare a database that is being imported."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from citadelle.model.parsing.quoting import literal
 
 Ask = Callable[[str], str]
 
-# The application waits meanwhile: the smallest tables are counted, up to so much in all.
+# The application waits during the count, so only the smallest tables are counted, up to this total.
 COUNTED_BYTES = 128 * 2**20
-# For PostgreSQL 11 and later, and any account.
+# Works on PostgreSQL 11 and later, with any account.
 CATALOG = """
 WITH known (class, id, owner, acl) AS (
   SELECT tableoid, oid, nspowner, nspacl FROM pg_namespace WHERE nspname !~ '^pg_'
@@ -61,30 +61,30 @@ SELECT format('COPY %s TO ''/dev/null''', {}::regclass) AS counting \gset
 PROVIDERS = {"i": "icu", "b": "builtin"}
 
 
-def look(ask: Ask, role: str) -> tuple[Inventory, str, list[str]]:
-    """Return a database without its rows, its owner, and what replication leaves empty."""
-    said = json.loads(ask(CATALOG.format(literal(role))))
-    row = said["database"]
+def look(run: Ask, role: str) -> tuple[Inventory, str, list[str]]:
+    """Return a database's inventory (no row counts), its owner and its unreplicated relations."""
+    output = json.loads(run(CATALOG.format(literal(role))))
+    row = output["database"]
     provider = PROVIDERS.get(row.get("datlocprovider"), "libc")
     options = {
-        "ENCODING": said["encoding"],
+        "ENCODING": output["encoding"],
         "LOCALE_PROVIDER": provider,
         f"{provider.upper()}_LOCALE": row.get("datlocale") or row.get("daticulocale") or "",
         "LC_COLLATE": row["datcollate"],
         "LC_CTYPE": row["datctype"],
     }
-    found = Inventory(options, dict(said["objects"]), {*map(tuple, said["rights"])})
-    for name, setconfig in said["settings"]:
+    found = Inventory(options, dict(output["objects"]), {*map(tuple, output["rights"])})
+    for name, setconfig in output["settings"]:
         found.settings.setdefault(name, {}).update(role_settings.parsed(setconfig))
-    return found, said["owner"], said["unfollowed"]
+    return found, output["owner"], output["unfollowed"]
 
 
-def rows_there(ask: Ask, publication: str) -> dict[str, int]:
-    """Return the rows of the smallest published tables."""
-    return dict(map(json.loads, ask(ROWS_THERE.format(literal(publication))).splitlines()))
+def rows_there(run: Ask, publication: str) -> dict[str, int]:
+    """Return the row counts of the smallest published tables at the source."""
+    return dict(map(json.loads, run(ROWS_THERE.format(literal(publication))).splitlines()))
 
 
-def rows_here(ask: Ask, tables: Iterable[str]) -> dict[str, int]:
-    """Return the rows of these tables."""
-    said = ask("".join(ROWS_HERE.format(literal(table)) for table in tables))
-    return dict(zip(tables, map(int, said.split()), strict=True))
+def rows_here(run: Ask, tables: Iterable[str]) -> dict[str, int]:
+    """Return the row counts of these tables in the cluster."""
+    output = run("".join(ROWS_HERE.format(literal(table)) for table in tables))
+    return dict(zip(tables, map(int, output.split()), strict=True))

@@ -10,7 +10,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console
 from citadelle.base.workspace import SITE
 from citadelle.commands import profile as profile_
 from citadelle.commands.numbers import Number, Whole
@@ -183,6 +183,7 @@ def prove_wire(_c: Context) -> None:
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
     from citadelle.clients import engine
+    from citadelle.lab.report import writer
     from citadelle.lab.wire import prove
     from citadelle.lab.wire import report as wire_report
 
@@ -191,8 +192,7 @@ def prove_wire(_c: Context) -> None:
         engine.require()
         result = prove.on_a_cluster_apart(REPORTS)
         console.print(wire_report.table(result))
-        for problem in result.problems:
-            console.print(f"[red]✘[/] {plain(problem)}")
+        writer.show_lines(result.problems)
         console.print("Rapport : reports/wire.html")
         if result.problems:
             raise Exit(f"{quantity(len(result.problems), 'problème')}.", code=1)

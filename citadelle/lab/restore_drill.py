@@ -14,7 +14,6 @@ from datetime import UTC, datetime
 from uuid import UUID
 
 from citadelle.backup import backups, repository
-from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.pages import REPORTS, Head
@@ -25,6 +24,7 @@ from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.primary import Primary
 from citadelle.lab.load.run import running
+from citadelle.lab.report import writer
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
@@ -186,6 +186,5 @@ def write(cluster: Cluster, drill: Drill) -> None:
     good = f"Tout est revenu, sauf les {decimal(drill.loss_seconds)} dernières secondes."
     verdict = "Cette sauvegarde ne rend pas tout." if drill.problems else good
     head = Head("restauration", drill.moment, not drill.problems, verdict, cluster.name)
-    page = pages.render("lab/templates/restore_drill.html.j2", head, drill=drill)
     content = asdict(drill) | {"serving_seconds": drill.serving_seconds}
-    pages.write(REPORTS, "restauration", page, content)
+    writer.write(REPORTS, "restauration", "restore_drill", head, content, drill=drill)

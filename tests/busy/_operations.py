@@ -11,7 +11,7 @@ COMMAND_SECONDS = 1200
 
 
 def operation(name, work, **expected):
-    """Return a fault that calls ``work`` with the field."""
+    """Return a fault that calls ``work`` with the context."""
     return Fault(name, name, name, work, containers.revive, "", **expected)
 
 

@@ -40,7 +40,7 @@ def test_reload_cuts_nobody(mixed, under_load):
     """A reloadable setting and every leaf certificate: no restart, no error on any port."""
     cluster, said = mixed.cluster, []
 
-    def change(_field):
+    def change(_context):
         change_env(cluster.home, PG_SETTINGS="work_mem = '9 MB'")
         said.append(succeed(cluster, "up"))
         succeed(cluster, "rotate", "--certificates")
@@ -63,7 +63,7 @@ def test_rolling_change(mixed, under_load):
     """A setting that needs a restart reaches the primary too, past overlapping transactions."""
     cluster = mixed.cluster
 
-    def change(_field):
+    def change(_context):
         change_env(cluster.home, PG_SETTINGS="wal_buffers=6MB")
         succeed(cluster, "up")
 

@@ -4,7 +4,7 @@ import psycopg
 import pytest
 
 from citadelle.lab.faults.catalogue import named, pressure
-from citadelle.lab.load import mixed_clients
+from citadelle.lab.load import mixed_workload
 from citadelle.lab.load.mixed_databases import BATCHES
 from tests.busy._operations import felt, operation
 
@@ -15,13 +15,13 @@ def insert(mixed, megabytes):
     """Load so much in one statement."""
     with psycopg.connect(**mixed.parameters(BATCHES, "rw"), autocommit=True) as connection:
         connection.execute("CREATE TABLE IF NOT EXISTS large (LIKE staging)")
-        connection.execute(mixed_clients.BURST.replace("staging", "large"), [megabytes * 1000])
+        connection.execute(mixed_workload.BURST.replace("staging", "large"), [megabytes * 1000])
 
 
 def test_report_finishes(under_load):
     """Without any fault."""
     outcome = under_load(
-        operation("rien", lambda _: None, hold_seconds=mixed_clients.REPORT_SECONDS)
+        operation("rien", lambda _: None, hold_seconds=mixed_workload.REPORT_SECONDS)
     )
     report = felt(outcome, "report")
 

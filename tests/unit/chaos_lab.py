@@ -16,7 +16,7 @@ from citadelle.clients import engine
 from citadelle.lab.faults import run
 from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.judge import Answer, Judge, Sample
-from citadelle.lab.faults.outcome import Entrance, Outcome, Sight
+from citadelle.lab.faults.outcome import EndpointStats, Outcome, ProbeStats
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import ErrorClass, Gap, Result
 from citadelle.lab.load.verdict import Verdict
@@ -24,11 +24,11 @@ from tests.laboratory import HAPROXY, PG
 from tests.unit import factory
 from tests.unit.factory import CLUSTER
 
-QUIET = Entrance(lost=0, phantom=0, in_doubt=0, writes=1000, gap=0.2)
-SEEN = Sight(samples=500, acknowledged=300, dual=0)
+QUIET = EndpointStats(lost=0, phantom=0, in_doubt=0, writes=1000, gap=0.2)
+SEEN = ProbeStats(samples=500, acknowledged=300, dual=0)
 
 
-def nothing(_field: FaultContext) -> None:
+def nothing(_context: FaultContext) -> None:
     """Provoke, or restore, nothing."""
 
 
@@ -46,8 +46,8 @@ def outcome(**changes: Any) -> Outcome:  # noqa: ANN401  # fields of Outcome
     return Outcome(**usual | changes)
 
 
-def field(home: Home = factory.NOWHERE) -> FaultContext:
-    """Return a field of factory's cluster; the image is not looked up."""
+def context(home: Home = factory.NOWHERE) -> FaultContext:
+    """Return a context of factory's cluster; the image is not looked up."""
     found = FaultContext(factory.cluster(home))
     found.__dict__["image"] = "sha256:image"
     return found
@@ -187,4 +187,4 @@ class Lab:
 
     def note(self, word: str) -> Callable[[FaultContext], None]:
         """Return an action that only notes that it was done."""
-        return lambda _field: self.journal.append(word)
+        return lambda _context: self.journal.append(word)

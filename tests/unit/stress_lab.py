@@ -20,7 +20,7 @@ from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.result import Gap, Result
 from citadelle.lab.load.session import Connection
 from citadelle.lab.load.verdict import Verdict
-from citadelle.lab.load.worker import Client
+from citadelle.lab.load.worker import LedgerClient
 
 SERVER = IPv4Address("10.209.65.21")
 LOST = psycopg.OperationalError("server closed the connection unexpectedly")
@@ -91,11 +91,11 @@ def fail(error: Exception) -> Step:
     return step
 
 
-def client(plan: LoadPlan, cluster: Cluster, directory: Path) -> Client:
+def client(plan: LoadPlan, cluster: Cluster, directory: Path) -> LedgerClient:
     """Return the only client of a cluster, with a book of its own."""
     recorder = Recorder(writes=plan.writes, clock=cluster.clock)
     pace = Pace(plan, cluster.clock)
-    return Client(uuid.uuid4(), Book(directory / "book", 0), pace, cluster, recorder)
+    return LedgerClient(pace, cluster, recorder, uuid.uuid4(), Book(directory / "book", 0))
 
 
 def result(**changes: Any) -> Result:  # noqa: ANN401  # passed on

@@ -1,14 +1,11 @@
-"""A benchmark for people: a table, and one page that prints and needs no network; and its JSON."""
+"""The report of `invoke bench`: console tables, an HTML page and JSON."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from dataclasses import asdict
-from datetime import UTC, datetime
 
-from rich.table import Table
-
-from citadelle.base import pages, progress
+from citadelle.base import pages
 from citadelle.base.numbers import amount, decimal, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console
@@ -16,78 +13,64 @@ from citadelle.lab.bench import result
 from citadelle.lab.bench.cpu import LABELS
 from citadelle.lab.bench.result import Measure, Row
 from citadelle.lab.bench.workloads import SESSION, BenchPlan
+from citadelle.lab.report import writer
 from citadelle.model.topology import Topology
 
+# The columns of two console tables, each with the function that fills its cells.
+THROUGHPUT: dict[str, Callable[[Row], str]] = {
+    "débit": lambda row: f"{amount(row.rate)} {row.unit}",
+    "latence (ms)": lambda row: amount(row.latency_ms),
+    "rapport": lambda row: decimal(row.ratio, 2),
+}
+POOLER: dict[str, Callable[[Row], str]] = {
+    "rapport": THROUGHPUT["rapport"],
+    "étendue": lambda row: f"{decimal(row.lowest, 2)} à {decimal(row.highest, 2)}",
+}
 
-def show(plan: BenchPlan, found: list[Row]) -> None:
-    """Print throughput, then the processor time of each workload."""
-    numbers = ("débit", "latence (ms)", "rapport")
-    grid = progress.table(plan.title, "Charge", "Chemin", *numbers, numbers=numbers)
-    for row in found:
-        cells = (f"{amount(row.rate)} {row.unit}", amount(row.latency_ms), decimal(row.ratio, 2))
-        grid.add_row(row.workload, row.path, *cells)
-    console.print(grid)
+
+def _show(plan: BenchPlan, found: list[Row], pooled: list[Row]) -> None:
+    """Print throughput, the CPU time of each workload, and PgBouncer relative to port 5000."""
+
+    def by_path(title: str, rows: list[Row], columns: dict[str, Callable[[Row], str]]) -> None:
+        cells = ((r.workload, r.path, *(cell(r) for cell in columns.values())) for r in rows)
+        console.print(writer.table(title, ("Charge", "Chemin", *columns), (*columns,), cells))
+
+    by_path(plan.title, found, THROUGHPUT)
     for workload in dict.fromkeys(row.workload for row in found if row.cpu):
-        console.print(processor([row for row in found if row.workload == workload]))
+        _show_cpu([row for row in found if row.workload == workload])
+    if pooled:
+        by_path("PgBouncer rapporté à 5000", pooled, POOLER)
 
 
-def processor(rows: list[Row]) -> Table:
-    """Return one workload's processor time: a column per path, so that 80 columns hold it."""
+def _show_cpu(rows: list[Row]) -> None:
+    """Print the CPU time of one workload, with a column per path so that it fits in 80 columns."""
     paths = tuple(row.path for row in rows)
     one = rows[0].unit.removesuffix("/s").removesuffix("s")
     title = f"Temps processeur, {rows[0].workload} (µs par {one})"
-    grid = progress.table(title, "Composant", *paths, numbers=paths)
-    for part in rows[0].cpu:
-        grid.add_row(LABELS.get(part, part), *(amount(row.cpu[part]) for row in rows))
-    grid.add_row("total", *(amount(row.total) for row in rows))
-    return grid
-
-
-def pooler(rows: list[Row]) -> Table:
-    """Return PgBouncer's throughput relative to that of 5000."""
-    numbers = ("rapport", "étendue")
-    grid = progress.table(
-        "PgBouncer rapporté à 5000", "Charge", "Chemin", *numbers, numbers=numbers
-    )
-    for row in rows:
-        spread = f"{decimal(row.lowest, 2)} à {decimal(row.highest, 2)}"
-        grid.add_row(row.workload, row.path, decimal(row.ratio, 2), spread)
-    return grid
-
-
-def page(
-    plan: BenchPlan,
-    found: list[Row],
-    topology: Topology,
-    when: datetime,
-    pooled: Sequence[Row] = (),
-) -> str:
-    """Return the report as one HTML page."""
-    head = Head(
-        title=plan.title,
-        date=when,
-        kept=None,
-        verdict=f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence.",
-        cluster=topology.settings.cluster_name,
-    )
-    parts = {part: LABELS.get(part, part) for part in found[0].cpu}
-    return pages.render(
-        "lab/templates/bench.html.j2", head, plan=plan, rows=found, parts=parts, pooled=pooled
-    )
+    cells = [(LABELS.get(part, part), *(amount(r.cpu[part]) for r in rows)) for part in rows[0].cpu]
+    cells.append(("total", *(amount(row.total) for row in rows)))
+    console.print(writer.table(title, ("Composant", *paths), paths, cells))
 
 
 def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: str) -> None:
-    """Show the medians, and write ``reports/<stem>.html`` and its JSON."""
+    """Print the medians, and write ``reports/<stem>.html`` and its JSON."""
     units = {w.name: w.unit for w in plan.workloads}
     found, pooled = result.rows(measures, units), result.pooler(measures, units)
     sessions = result.pooler(measures, units, SESSION)
-    show(plan, found)
-    if pooled:
-        console.print(pooler(pooled + sessions))
-    content = {"title": plan.title, "seconds": plan.seconds, "rounds": plan.rounds}
-    content["pooler"] = [asdict(row) for row in pooled]
-    content["pooler_session"] = [asdict(row) for row in sessions]
-    html = page(plan, found, topology, datetime.now(UTC), pooled + sessions)
-    path = pages.write(REPORTS, stem, html, content | result.as_json(found, measures))
+    _show(plan, found, pooled + sessions if pooled else [])
+    content = {
+        "title": plan.title,
+        "seconds": plan.seconds,
+        "rounds": plan.rounds,
+        "pooler": [asdict(row) for row in pooled],
+        "pooler_session": [asdict(row) for row in sessions],
+        "medians": [asdict(row) for row in found],
+        "measures": [asdict(measure) for measure in measures],
+    }
+    verdict = f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence."
+    head = Head(plan.title, writer.now(), None, verdict, topology.settings.cluster_name)
+    parts = {part: LABELS.get(part, part) for part in found[0].cpu}
+    values = {"plan": plan, "rows": found, "parts": parts, "pooled": pooled + sessions}
+    path = writer.write(REPORTS, stem, "bench", head, content, **values)
     path = pages.keep(path, stem) if topology.several else path
     console.print(f"Rapport : reports/{path.name}")

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from statistics import median
-from typing import Any
 
 from citadelle.lab.bench.workloads import BALANCED, POOLED
 
@@ -79,11 +78,3 @@ def _row(measures: Sequence[Measure], workload: str, unit: str, path: str) -> Ro
         highest=max(ratios),
         cpu={part: median(m.cpu[part] for m in mine) for part in mine[0].cpu},
     )
-
-
-def as_json(found: Sequence[Row], measures: Sequence[Measure]) -> dict[str, Any]:
-    """Return the medians, and every measure behind them."""
-    return {
-        "medians": [asdict(row) for row in found],
-        "measures": [asdict(measure) for measure in measures],
-    }

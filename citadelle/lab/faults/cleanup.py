@@ -21,9 +21,9 @@ def everything(cluster: Cluster) -> list[str]:
     Goes on past what fails, and returns it in French; empty when all is undone.
     """
     problems = []
-    for undo, field in _places(cluster):
+    for undo, context in _places(cluster):
         try:
-            undo(field)
+            undo(context)
         except CitadelleError as error:
             problems.append(str(error))
     return problems
@@ -32,20 +32,20 @@ def everything(cluster: Cluster) -> list[str]:
 def _places(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], FaultContext]]:
     """Yield each undoing with one place to look at, in an order that lets the next succeed."""
     for node in cluster.topology.nodes:
-        field = FaultContext(cluster)
-        field.cut = {node}
-        yield cuts.heal, field
+        context = FaultContext(cluster)
+        context.cut = {node}
+        yield cuts.heal, context
     for name in containers.order(cluster.topology):
-        field = FaultContext(cluster)
-        field.touched, field.frozen = {name}, {name} & set(cluster.pg)
-        yield containers.revive, field
+        context = FaultContext(cluster)
+        context.touched, context.frozen = {name}, {name} & set(cluster.pg)
+        yield containers.revive, context
     for node in cluster.etcd:
-        field = FaultContext(cluster)
-        field.wiped = {node}
-        yield etcd.rejoin, field
+        context = FaultContext(cluster)
+        context.wiped = {node}
+        yield etcd.rejoin, context
     for node in cluster.pg:
-        field = FaultContext(cluster)
-        field.limited, field.touched = {node}, {node}
-        yield stalls.unblock, field
-        yield storage.free, field
+        context = FaultContext(cluster)
+        context.limited, context.touched = {node}, {node}
+        yield stalls.unblock, context
+        yield storage.free, context
     yield pressure.calm, FaultContext(cluster)

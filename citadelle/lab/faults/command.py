@@ -15,6 +15,7 @@ from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.run import campaign
 from citadelle.lab.faults.soak import Soak
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
+from citadelle.lab.report import writer
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import dr_state
 
@@ -50,8 +51,7 @@ def play(
 
     def seen(outcome: Outcome) -> None:
         outcomes.append(outcome := soak.after(outcome) if soak else outcome)
-        for problem in outcome.problems():
-            console.print(f"    [red]✘[/] {plain(problem)}")
+        writer.show_lines(outcome.problems(), f"    {writer.PROBLEM}")
 
     try:
         turns = faults if runs == 1 else [*faults] * runs
@@ -73,8 +73,7 @@ def restore(cluster: Cluster) -> bool:
     """Undo whatever a fault may have left; return whether all of it is undone."""
     dr_state.refuse(cluster.home, "Tout remettre en état")
     problems = cleanup.everything(cluster)
-    for problem in problems:
-        console.print(f"[red]✘[/] {plain(problem)}")
+    writer.show_lines(problems)
     if not problems:
         console.print("Plus aucune panne provoquée. « invoke status » dit si le cluster est sain.")
     return not problems

@@ -25,51 +25,51 @@ def pod(node: str) -> tuple[str, str]:
     return node, f"{node}-gw"
 
 
-def kill(field: FaultContext, *names: str) -> None:
+def kill(context: FaultContext, *names: str) -> None:
     """SIGKILL: everything in them dies at once and, unlike after a crash, stays dead."""
-    engine.containers.kill(*_touch(field, *names))
+    engine.containers.kill(*_touch(context, *names))
 
 
-def stop(field: FaultContext, *names: str) -> None:
+def stop(context: FaultContext, *names: str) -> None:
     """Stop them as a clean shutdown of the machine does."""
-    engine.containers.stop(*_touch(field, *names), grace=STOP_SECONDS)
+    engine.containers.stop(*_touch(context, *names), grace=STOP_SECONDS)
 
 
-def pause(field: FaultContext, *names: str) -> None:
+def pause(context: FaultContext, *names: str) -> None:
     """Freeze every process; the kernel goes on answering for their sockets."""
-    engine.containers.pause(*_touch(field, *names))
+    engine.containers.pause(*_touch(context, *names))
 
 
-def stop_init(field: FaultContext, name: str) -> None:
+def stop_init(context: FaultContext, name: str) -> None:
     """SIGSTOP to process 1, from outside: from inside, the kernel protects it.
 
     The engine then takes the container for stopped by hand and drops its health checks (moby
     20.10, daemon/kill.go): only a restart of the container brings both back.
     """
-    field.frozen.add(name)
-    engine.containers.kill(*_touch(field, name), signal="STOP")
+    context.frozen.add(name)
+    engine.containers.kill(*_touch(context, name), signal="STOP")
 
 
-def _touch(field: FaultContext, *names: str) -> list[str]:
-    field.touched.update(names)
-    return [*map(field.container, names)]
+def _touch(context: FaultContext, *names: str) -> list[str]:
+    context.touched.update(names)
+    return [*map(context.container, names)]
 
 
-def state(field: FaultContext, name: str) -> engine.Container:
+def state(context: FaultContext, name: str) -> engine.Container:
     """Return what the engine says of a container."""
-    return engine.containers.get(field.container(name))
+    return engine.containers.get(context.container(name))
 
 
-def revive(field: FaultContext) -> None:
+def revive(context: FaultContext) -> None:
     """Wake, start or thaw whatever was touched; what runs already is left alone."""
-    for name in (name for name in order(field.cluster.topology) if name in field.touched):
-        seen = state(field, name)
-        container = field.container(name)
+    for name in (name for name in order(context.cluster.topology) if name in context.touched):
+        seen = state(context, name)
+        container = context.container(name)
         if seen.status == "paused":
             engine.containers.unpause(container)
         elif not seen.running:
             engine.containers.start(container)
-        elif name in field.frozen:
+        elif name in context.frozen:
             _thaw(container)
 
 

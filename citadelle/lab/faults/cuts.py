@@ -65,40 +65,40 @@ def classed(topology: Topology, source: str) -> str:
     return namespace.table(TABLE, [], [f"ip daddr {left} meta priority set {CLASS}"])
 
 
-def apply(field: FaultContext, node: str, text: str) -> None:
+def apply(context: FaultContext, node: str, text: str) -> None:
     """Put a table into a node's namespace, in one transaction."""
-    field.cut.add(node)
-    _nft(field, node, CLEAR + text)
+    context.cut.add(node)
+    _nft(context, node, CLEAR + text)
 
 
-def slow(field: FaultContext, node: str, source: str) -> None:
+def slow(context: FaultContext, node: str, source: str) -> None:
     """Delay what a node sends to a primary or, without netem in the kernel, what it gets of it.
 
     Either way a commit that waits for the node's answer waits as long.
     """
-    field.cut.add(node)
-    topology = field.cluster.topology
-    if netem.available(field.image):
-        apply(field, node, classed(topology, source))
-        netem.slow(topology, node, field.image, SLOW, CLASS)
+    context.cut.add(node)
+    topology = context.cluster.topology
+    if netem.available(context.image):
+        apply(context, node, classed(topology, source))
+        netem.slow(topology, node, context.image, SLOW, CLASS)
         return
-    if node in line.nodes(field.cluster):
+    if node in line.nodes(context.cluster):
         raise CitadelleError(f"« invoke wan » ralentit déjà {node} : « invoke wan --off » d'abord.")
-    field.notes.append("noyau sans netem : retard fait par une ligne à retard (NFQUEUE)")
-    line.start(field.cluster, node, SLOW, delayed(topology, source), line.CHAOS)
+    context.notes.append("noyau sans netem : retard fait par une ligne à retard (NFQUEUE)")
+    line.start(context.cluster, node, SLOW, delayed(topology, source), line.CHAOS)
 
 
-def heal(field: FaultContext) -> None:
+def heal(context: FaultContext) -> None:
     """Remove our table, our class and our line wherever a cut may have been made."""
-    topology, lines = field.cluster.topology, line.nodes(field.cluster, line.CHAOS)
-    for node in sorted(field.cut):
+    topology, lines = context.cluster.topology, line.nodes(context.cluster, line.CHAOS)
+    for node in sorted(context.cut):
         if namespace.running(namespace.holder(topology, node)):
-            _nft(field, node, CLEAR + (line.CLEARED if node in lines else ""))
+            _nft(context, node, CLEAR + (line.CLEARED if node in lines else ""))
             if node in topology.pg:
-                netem.restore(topology, node, field.image, CLASS)
-    line.remove(field.cluster, line.CHAOS)
+                netem.restore(topology, node, context.image, CLASS)
+    line.remove(context.cluster, line.CHAOS)
 
 
-def _nft(field: FaultContext, node: str, text: str) -> None:
-    container = namespace.holder(field.cluster.topology, node)
-    namespace.run(container, field.image, "nft", "--file", "-", stdin=text)
+def _nft(context: FaultContext, node: str, text: str) -> None:
+    container = namespace.holder(context.cluster.topology, node)
+    namespace.run(container, context.image, "nft", "--file", "-", stdin=text)

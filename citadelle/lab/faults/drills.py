@@ -31,67 +31,67 @@ def site(topology: Topology, *, remote: bool) -> list[str]:
     return [name for node in nodes for name in (pod(node) if node in topology.pg else (node,))]
 
 
-def _kill_remote(field: FaultContext) -> None:
-    if not site(field.cluster.topology, remote=True):
+def _kill_remote(context: FaultContext) -> None:
+    if not site(context.cluster.topology, remote=True):
         raise CitadelleError("Un seul centre dans .env : aucun site distant à perdre.")
-    containers.kill(field, *site(field.cluster.topology, remote=True))
+    containers.kill(context, *site(context.cluster.topology, remote=True))
 
 
-def _kill_node(field: FaultContext) -> None:
+def _kill_node(context: FaultContext) -> None:
     """Kill the primary's pod, and wait until another node serves: one of the same site."""
-    old, patroni = field.primary, Patroni(field.cluster)
-    containers.kill(field, *pod(old))
+    old, patroni = context.primary, Patroni(context.cluster)
+    containers.kill(context, *pod(old))
 
     def missing() -> str | None:
         leader = patroni.leader()
         return None if leader not in (None, old) else "pas encore"
 
-    wait_until(missing, "Nouveau primaire", field.cluster.settings.patroni_ttl + TAKEOVER_SECONDS)
+    wait_until(missing, "Nouveau primaire", context.cluster.settings.patroni_ttl + TAKEOVER_SECONDS)
     leader = patroni.leader() or "?"
-    field.notes.append(f"{old} tué, {leader} promu")
-    if leader not in field.cluster.pg or field.cluster.topology.is_remote(leader):
+    context.notes.append(f"{old} tué, {leader} promu")
+    if leader not in context.cluster.pg or context.cluster.topology.is_remote(leader):
         raise CitadelleError(f"{leader} promu alors qu'un nœud du centre préféré était éligible")
 
 
-def _cut_link(field: FaultContext) -> None:
+def _cut_link(context: FaultContext) -> None:
     """Drop every packet between the sites, at the remote machines' doors, on both ways."""
-    topology = field.cluster.topology
+    topology = context.cluster.topology
     there = [node for node in topology.nodes if not topology.is_remote(node)]
     for node in (node for node in topology.nodes if topology.is_remote(node)):
-        cuts.apply(field, node, cuts.from_nodes(topology, there))
+        cuts.apply(context, node, cuts.from_nodes(topology, there))
 
 
-def _lose(field: FaultContext) -> None:
+def _lose(context: FaultContext) -> None:
     """Kill the preferred site, look, and promote as an operator does, sentence included."""
-    node = takeover_plan.only_node(field.cluster.topology)
-    takeover_plan.check_node(field.cluster.topology, node)
-    containers.kill(field, *site(field.cluster.topology, remote=False))
-    field.mark("dr.promote")
-    done = promote.run(field.cluster, Steps(), node, lambda sentence: sentence)
+    node = takeover_plan.only_node(context.cluster.topology)
+    takeover_plan.check_node(context.cluster.topology, node)
+    containers.kill(context, *site(context.cluster.topology, remote=False))
+    context.mark("dr.promote")
+    done = promote.run(context.cluster, Steps(), node, lambda sentence: sentence)
     known = done.journal
     if known.since is not None and known.until is not None:
-        field.foretold = (known.since, known.until)
-    field.notes.append(f"perte annoncée avant : {known.foreseen}")
+        context.foretold = (known.since, known.until)
+    context.notes.append(f"perte annoncée avant : {known.foreseen}")
     spent = ", ".join(f"{title} {decimal(seconds)} s" for title, seconds in known.steps.items())
-    field.notes.append(f"promotion en {decimal(sum(known.steps.values()))} s ({spent})")
-    field.mark("site distant promu")
+    context.notes.append(f"promotion en {decimal(sum(known.steps.values()))} s ({spent})")
+    context.mark("site distant promu")
 
 
-def _give_back(field: FaultContext) -> None:
+def _give_back(context: FaultContext) -> None:
     """Fail back when there was a takeover; otherwise only wake what was killed."""
-    if dr_state.load(field.cluster.home) is None:
-        containers.revive(field)
+    if dr_state.load(context.cluster.home) is None:
+        containers.revive(context)
         return
-    field.mark("dr.failback")
+    context.mark("dr.failback")
     done = failback.run(
-        field.cluster,
+        context.cluster,
         Steps(),
         lambda sentence: sentence,
-        before=lambda: field.mark(BACK),
+        before=lambda: context.mark(BACK),
     )
-    field.mark("retour fini")
+    context.mark("retour fini")
     rebuilt = f", recopiés : {', '.join(done.rebuilt)}" if done.rebuilt else ""
-    field.notes.append(f"retour en {done.seconds:.0f} s{rebuilt}")
+    context.notes.append(f"retour en {done.seconds:.0f} s{rebuilt}")
 
 
 def show(topology: Topology, fault: Fault, runs: int) -> None:

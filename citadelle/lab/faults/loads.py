@@ -30,7 +30,7 @@ class Loads:
     direct: Load
 
     def unheard(self) -> list[str]:
-        """Return the entrances by which no write was acknowledged yet, in French."""
+        """Return the endpoints by which no write was acknowledged yet, in French."""
         sides = (("pooler", self.pooled), ("direct", self.direct))
         return [name for name, load in sides if not load.recorder.acknowledged]
 

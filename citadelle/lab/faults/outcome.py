@@ -12,8 +12,7 @@ from typing import Any
 from citadelle.base.numbers import decimal, quantity
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.judge import Answer, Judge
-from citadelle.lab.load.mixed_report import MixedReport
-from citadelle.lab.load.result import Result
+from citadelle.lab.load.result import MixedReport, Result
 from citadelle.lab.load.verdict import Verdict
 
 # Of the old primary, while the fault lasts: the first may be the last word of a connection that
@@ -22,8 +21,8 @@ REACHED = 2
 
 
 @dataclass(frozen=True)
-class Entrance:
-    """What the clients of one entrance went through; seconds.
+class EndpointStats:
+    """What the clients of one endpoint went through; seconds.
 
     ``gap`` is the longest time without an acknowledged write, None when there was none at all;
     ``errors`` counts those that the application saw, by class, ``phases`` those after each mark
@@ -53,10 +52,10 @@ class Entrance:
         return sum(self.errors.values())
 
 
-def entrance(result: Result) -> Entrance:
+def endpoint_stats(result: Result) -> EndpointStats:
     """Return what a load saw."""
     verdict = result.verdict
-    return Entrance(
+    return EndpointStats(
         lost=verdict.lost,
         phantom=verdict.phantom,
         in_doubt=verdict.doubt,
@@ -87,7 +86,7 @@ def _lost_at(verdict: Verdict) -> tuple[float, float] | None:
 
 
 @dataclass(frozen=True)
-class Sight:
+class ProbeStats:
     """What the watcher saw: attempts, acknowledged ones, two primaries at once, a promotion.
 
     ``during`` counts the answers of each probe while the fault lasted.
@@ -101,11 +100,11 @@ class Sight:
     during: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
 
 
-def sight(judge: Judge, during: Counter[tuple[str, Answer]]) -> Sight:
+def probe_stats(judge: Judge, during: Counter[tuple[str, Answer]]) -> ProbeStats:
     """Return the judge's findings, and what the watcher was answered while the fault lasted."""
     examples = tuple(str(violation) for violation in judge.violations)
     probes = sorted({probe for probe, _ in during})
-    return Sight(
+    return ProbeStats(
         judge.samples,
         judge.acknowledged,
         judge.violation_count,
@@ -131,9 +130,9 @@ class Outcome:
     started: str
     held_seconds: float
     health_seconds: float | None
-    pooled: Entrance
-    direct: Entrance
-    watch: Sight
+    pooled: EndpointStats
+    direct: EndpointStats
+    watch: ProbeStats
     notes: tuple[str, ...] = ()
     incidents: tuple[str, ...] = ()
     foretold: tuple[float, float] | None = None

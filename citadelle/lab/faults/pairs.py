@@ -25,7 +25,7 @@ SECOND = (
 SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');"
 
 
-def _in_background(field: FaultContext, work: Callable[[], object]) -> None:
+def _in_background(context: FaultContext, work: Callable[[], object]) -> None:
     """The second fault may end it with an error, as long as the cluster heals by itself."""
     pool = ThreadPoolExecutor(1)
     task = pool.submit(work)
@@ -35,37 +35,37 @@ def _in_background(field: FaultContext, work: Callable[[], object]) -> None:
         try:
             task.result()
         except CitadelleError as error:
-            field.notes.append(f"opération interrompue : {error}")
+            context.notes.append(f"opération interrompue : {error}")
 
-    field.endings.append(end)
-
-
-def _backup(field: FaultContext) -> None:
-    _in_background(field, partial(backups.take, field.cluster, "full", lambda _: None))
+    context.endings.append(end)
 
 
-def _roll(field: FaultContext) -> None:
-    scope = Scope(force=True, node=field.standby)
-    _in_background(field, partial(executor.run, OperationContext(field.cluster), scope))
+def _backup(context: FaultContext) -> None:
+    _in_background(context, partial(backups.take, context.cluster, "full", lambda _: None))
 
 
-def _batch(field: FaultContext) -> None:
+def _roll(context: FaultContext) -> None:
+    scope = Scope(force=True, node=context.standby)
+    _in_background(context, partial(executor.run, OperationContext(context.cluster), scope))
+
+
+def _batch(context: FaultContext) -> None:
     """With a replica that restarts, and so waits for it."""
-    batch = connect.connection(field.cluster, "rw")
-    field.endings.append(batch.close)
+    batch = connect.connection(context.cluster, "rw")
+    context.endings.append(batch.close)
     batch.execute(f"BEGIN; {SAVEPOINT * 100}".encode())
-    containers.stop(field, _last_replica(field))
-    containers.revive(field)
+    containers.stop(context, _last_replica(context))
+    containers.revive(context)
 
 
-def _last_replica(field: FaultContext) -> str:
-    return [node for node in field.cluster.pg if node != field.primary][-1]
+def _last_replica(context: FaultContext) -> str:
+    return [node for node in context.cluster.pg if node != context.primary][-1]
 
 
-def _end(field: FaultContext) -> None:
-    containers.revive(field)
-    while field.endings:
-        field.endings.pop()()
+def _end(context: FaultContext) -> None:
+    containers.revive(context)
+    while context.endings:
+        context.endings.pop()()
 
 
 def _first(name: str, title: str, inject: Callable[[FaultContext], None], seconds: float) -> Fault:
@@ -91,15 +91,15 @@ def overlap(first: Fault, second: Fault) -> Fault:
     """Return both as one fault, to be played once; who is promoted, and how fast, is left open."""
     undo = ExitStack()
 
-    def inject(field: FaultContext) -> None:
-        earlier = FaultContext(field.cluster)
-        earlier.notes = field.notes
+    def inject(context: FaultContext) -> None:
+        earlier = FaultContext(context.cluster)
+        earlier.notes = context.notes
         undo.callback(first.restore, earlier)
         first.inject(earlier)
         let_pass(first.hold_seconds, first.title)
-        readiness.wait_primary(field.cluster)
-        undo.callback(second.restore, field)
-        second.inject(field)
+        readiness.wait_primary(context.cluster)
+        undo.callback(second.restore, context)
+        second.inject(context)
 
     return Fault(
         name=f"{first.name}+{second.name}",

@@ -1,51 +1,50 @@
-"""What was seen of every fault: a table, one page that prints and needs no network, and JSON."""
+"""The report of `invoke chaos.run`: a console table, an HTML page and JSON.
+
+The runs of one fault make one line, with sums of what must never happen and medians of the times.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 
 from rich.table import Table
 
-from citadelle.base import pages, progress
 from citadelle.base.numbers import amount, count, quantity
 from citadelle.base.pages import REPORTS, Head
-from citadelle.base.progress import console, plain
-from citadelle.lab.faults import chart
+from citadelle.base.progress import console
 from citadelle.lab.faults.catalogue import FAULTS, SHORT
 from citadelle.lab.faults.loads import THREADS
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.summary import Line, headlines, lines
+from citadelle.lab.load.report import show_mixed
+from citadelle.lab.report import chart, writer
 from citadelle.model.topology import Topology
 
-STEM = "chaos"
 NUMBERS = ("Perdues", "Coupure", "Failover", "Pooler", "Direct", "Santé")
 
 
 def catalogue() -> Table:
     """Return every fault as a table; those of every verification are marked."""
-    grid = progress.table("Pannes (✔ : dans chaque vérification)", "Panne", "", "Ce qui est fait")
-    for fault in FAULTS:
-        grid.add_row(fault.name, "✔" if fault.name in SHORT else "", fault.what)
-    return grid
+    rows = ((fault.name, "✔" if fault.name in SHORT else "", fault.what) for fault in FAULTS)
+    columns = ("Panne", "", "Ce qui est fait")
+    return writer.table("Pannes (✔ : dans chaque vérification)", columns, (), rows)
 
 
 def table(found: Sequence[Line]) -> Table:
     """Return one row per fault; times and errors are medians."""
-    grid = progress.table("Pannes (durées en secondes)", "Panne", *NUMBERS, "", numbers=NUMBERS)
-    for line in found:
-        grid.add_row(
+    rows = (
+        (
             line.fault.name,
             "?" if line.uncompared else str(line.lost + line.phantom),
-            amount(line.gap),
-            amount(line.succession),
-            count(line.pooled_errors),
-            count(line.direct_errors),
+            *map(amount, (line.gap, line.succession)),
+            *map(count, (line.pooled_errors, line.direct_errors)),
             amount(line.health),
-            "[red]✘[/]" if line.problems else "[green]✔[/]",
+            writer.PROBLEM if line.problems else "[green]✔[/]",
         )
-    return grid
+        for line in found
+    )
+    return writer.table("Pannes (durées en secondes)", ("Panne", *NUMBERS, ""), NUMBERS, rows)
 
 
 def show(outcomes: Sequence[Outcome]) -> None:
@@ -53,16 +52,10 @@ def show(outcomes: Sequence[Outcome]) -> None:
     found = lines(outcomes)
     for run in outcomes:
         if run.mixed:
-            run.mixed.show(f"Charge mixte : {run.fault.name}")
+            show_mixed(run.mixed, f"Charge mixte : {run.fault.name}")
     console.print(table(found))
     for line in found:
-        for problem in line.problems:
-            console.print(f"[red]✘[/] {line.fault.name} : {plain(problem)}")
-
-
-def write(topology: Topology, outcomes: Sequence[Outcome], folder: Path = REPORTS) -> Path:
-    """Write the page and the JSON into a folder and return the page's path."""
-    return pages.write(folder, STEM, as_html(topology, outcomes), as_json(topology, outcomes))
+        writer.show_lines(line.problems, f"{writer.PROBLEM} {line.fault.name} :")
 
 
 def survived(outcomes: Sequence[Outcome]) -> bool:
@@ -70,38 +63,30 @@ def survived(outcomes: Sequence[Outcome]) -> bool:
     return bool(outcomes) and not any(line.problems for line in lines(outcomes))
 
 
-def as_json(topology: Topology, outcomes: Sequence[Outcome]) -> dict[str, object]:
-    """Return the report for programs; times in seconds, dates in ISO 8601."""
-    return {
-        "cluster": topology.settings.cluster_name,
-        "date": datetime.now(UTC).isoformat(timespec="seconds"),
-        "survived": survived(outcomes),
-        "faults": [line.as_json() for line in lines(outcomes)],
+def write(topology: Topology, outcomes: Sequence[Outcome], folder: Path = REPORTS) -> Path:
+    """Write chaos.html, with the failed faults first, and chaos.json; return the page's path."""
+    found, kept = lines(outcomes), survived(outcomes)
+    broken = sum(bool(line.problems) for line in found)
+    verdict = f"{quantity(broken, 'panne')} sur {len(found)} demandent un regard."
+    verdict = "Chaque panne a été surmontée." if kept else verdict
+    head = Head("pannes", writer.now(), kept, verdict, topology.settings.cluster_name)
+    content = {
+        "cluster": head.cluster,
+        "date": head.date.isoformat(timespec="seconds"),
+        "survived": kept,
+        "faults": [line.as_json() for line in found],
         "runs": [outcome.as_json() for outcome in outcomes],
     }
-
-
-def as_html(topology: Topology, outcomes: Sequence[Outcome]) -> str:
-    """Return the report for people: no script, no link, nothing fetched."""
-    found = sorted(lines(outcomes), key=lambda line: not line.problems)
-    broken = sum(bool(line.problems) for line in found)
-    kept = survived(outcomes)
-    verdict = f"{quantity(broken, 'panne')} sur {len(found)} demandent un regard."
-    head = Head(
-        title="pannes",
-        date=datetime.now(UTC),
-        kept=kept,
-        verdict="Chaque panne a été surmontée." if kept else verdict,
-        cluster=topology.settings.cluster_name,
-    )
-    return pages.render(
-        "lab/templates/chaos.html.j2",
-        head,
-        lines=found,
-        runs=outcomes,
-        headlines=headlines(found),
-        chart=chart.draw(found),
-        size=chart,
-        samples=sum(o.watch.samples for o in outcomes),
-        threads=THREADS,
-    )
+    found.sort(key=lambda line: not line.problems)
+    values = {
+        "lines": found,
+        "runs": outcomes,
+        "headlines": headlines(found),
+        "chart": chart.bars(
+            [(one.fault.name, one.gap, one.fault.max_gap_seconds) for one in found]
+        ),
+        "size": chart,
+        "samples": sum(outcome.watch.samples for outcome in outcomes),
+        "threads": THREADS,
+    }
+    return writer.write(folder, "chaos", "chaos", head, content, **values)

@@ -79,7 +79,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
 
 
 def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
-    """Return what keeps the cluster from full health; empty when every entrance serves too."""
+    """Return what keeps the cluster from full health; empty when every endpoint serves too."""
     # One request while a node recovers: a full look runs commands in its container, and slows it.
     if found := replication_problems(cluster.topology, *Patroni(cluster).view()):
         return found
@@ -138,7 +138,7 @@ def require(topology: Topology) -> None:
 
 
 def once(
-    fault: Fault, field: FaultContext, tools: Instruments, hold: float | None = None
+    fault: Fault, context: FaultContext, tools: Instruments, hold: float | None = None
 ) -> Outcome:
     """Play one fault on a healthy cluster and return what was seen.
 
@@ -156,26 +156,26 @@ def once(
             _baseline(judge, loads)
             with tools.workload() as workload:
                 struck = datetime.now(UTC)
-                held, during = _suffer(fault, field, loads, judge, incidents, hold)
+                held, during = _suffer(fault, context, loads, judge, incidents, hold)
                 # Crash recovery, pg_rewind and replay take longer under the workload.
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
                 healthy = _recover(seconds, tools, incidents)
                 loads.mark("cluster sain" if healthy is not None else "cluster malsain")
                 let_pass(TAIL_SECONDS, "Suite de la charge")
-        seen = outcome.sight(judge, during)
+        seen = outcome.probe_stats(judge, during)
     return Outcome(
-        fault=fault.held(hold, field.cluster.topology),
+        fault=fault.held(hold, context.cluster.topology),
         started=started,
         held_seconds=held,
         health_seconds=healthy,
-        pooled=outcome.entrance(loads.pooled.result),
-        direct=outcome.entrance(loads.direct.result),
+        pooled=outcome.endpoint_stats(loads.pooled.result),
+        direct=outcome.endpoint_stats(loads.direct.result),
         watch=seen,
-        notes=tuple(field.notes),
+        notes=tuple(context.notes),
         succession_seconds=tools.succession(struck),
         alerts=tools.alerts(struck),
-        foretold=field.foretold,
-        old_primary=field.old_primary,
+        foretold=context.foretold,
+        old_primary=context.old_primary,
         incidents=tuple(incidents),
         mixed=workload.report if workload else None,
     )
@@ -183,7 +183,7 @@ def once(
 
 def _suffer(
     fault: Fault,
-    field: FaultContext,
+    context: FaultContext,
     loads: Loads,
     judge: Judge,
     incidents: list[str],
@@ -195,32 +195,33 @@ def _suffer(
     a healthy primary answered before, and one that is healed answers after.
     """
     start = time.monotonic()
-    field.mark = loads.mark
+    context.mark = loads.mark
     loads.mark(fault.title)
     before = judge.tally()
     try:
-        fault.inject(field)
+        fault.inject(context)
         before = judge.tally()
         let_pass(
-            fault.hold(field.cluster.topology) if hold is None else hold, f"Panne « {fault.name} »"
+            fault.hold(context.cluster.topology) if hold is None else hold,
+            f"Panne « {fault.name} »",
         )
     except (CitadelleError, psycopg.Error) as error:
         incidents.append(f"injection : {error}")
     finally:
         with uninterrupted():
             during = judge.tally() - before
-            _restore(fault, field, incidents)
+            _restore(fault, context, incidents)
     loads.mark("fin de la panne")
     return time.monotonic() - start, during
 
 
-def _restore(fault: Fault, field: FaultContext, incidents: list[str]) -> None:
+def _restore(fault: Fault, context: FaultContext, incidents: list[str]) -> None:
     """Undo what the fault did; if that fails, undo whatever any fault may have done."""
     try:
-        fault.restore(field)
+        fault.restore(context)
     except (CitadelleError, psycopg.Error) as error:
         incidents.append(f"remise en état : {error}")
-        incidents += cleanup.everything(field.cluster)
+        incidents += cleanup.everything(context.cluster)
 
 
 def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float | None:

@@ -10,7 +10,7 @@ from typing import Any
 
 from citadelle.base.numbers import quantity
 from citadelle.lab.faults.fault import Fault
-from citadelle.lab.faults.outcome import Entrance, Outcome, missed
+from citadelle.lab.faults.outcome import EndpointStats, Outcome, missed
 
 
 @dataclass(frozen=True)
@@ -18,7 +18,7 @@ class Line:
     """One fault over its runs; times in seconds, None when no run has any.
 
     ``gap``, ``health`` and the numbers of errors are medians; ``worst_gap`` is the longest of
-    all; ``lost``, ``phantom`` and ``dual`` are sums over both entrances and all runs, but for
+    all; ``lost``, ``phantom`` and ``dual`` are sums over both endpoints and all runs, but for
     ``uncompared`` ledgers and for runs whose watcher was ``blind``, of which nothing is known.
     ``alerts`` has the earliest moment of each alert. ``problems``: targets are judged on the
     medians, failures one by one.
@@ -98,17 +98,17 @@ def lines(outcomes: Iterable[Outcome]) -> list[Line]:
 
 
 def _line(runs: Sequence[Outcome]) -> Line:
-    entrances = [entrance for run in runs for entrance in (run.pooled, run.direct)]
+    endpoints = [endpoint for run in runs for endpoint in (run.pooled, run.direct)]
     mixed = [client for run in runs if run.mixed for client in run.mixed.clients]
     gaps = [run.pooled.gap for run in runs if run.pooled.gap is not None]
     gap, errors = _median(gaps), median(run.pooled.error_count for run in runs)
     return Line(
         fault=runs[0].fault,
         runs=len(runs),
-        lost=sum(e.lost for e in entrances) + sum(c.lost or 0 for c in mixed),
-        phantom=sum(e.phantom for e in entrances),
+        lost=sum(e.lost for e in endpoints) + sum(c.lost or 0 for c in mixed),
+        phantom=sum(e.phantom for e in endpoints),
         dual=sum(run.watch.dual for run in runs),
-        uncompared=sum(not e.compared for e in entrances),
+        uncompared=sum(not e.compared for e in endpoints),
         blind=sum(bool(run.blind()) for run in runs),
         gap=gap,
         worst_gap=max(gaps, default=None),
@@ -132,7 +132,7 @@ def _failures(runs: Sequence[Outcome]) -> Iterator[str]:
             yield f"essai {number} : {failure}" if len(runs) > 1 else failure
 
 
-def _classes(runs: Sequence[Outcome], side: Callable[[Outcome], Entrance]) -> dict[str, int]:
+def _classes(runs: Sequence[Outcome], side: Callable[[Outcome], EndpointStats]) -> dict[str, int]:
     total: Counter[str] = Counter()
     for run in runs:
         total.update(side(run).errors)

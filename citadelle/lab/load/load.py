@@ -1,9 +1,9 @@
-"""Clients at work, in the background, until the plan or the caller ends them."""
+"""The load generator: it runs clients in background threads until the plan or the caller stops."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent import futures
 from datetime import UTC, datetime
 from uuid import UUID
@@ -14,27 +14,82 @@ from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.pace import Pace
 from citadelle.lab.load.recorder import Recorder, Snapshot
 from citadelle.lab.load.result import Result, milliseconds
-from citadelle.lab.load.session import ANSWER_SECONDS, STOP_SECONDS
+from citadelle.lab.load.session import ANSWER_SECONDS, STOP_SECONDS, ConnectionSource
 from citadelle.lab.load.verdict import Verdict
-from citadelle.lab.load.worker import Client, Entrance
+from citadelle.lab.load.worker import Client, LedgerClient
 
 FLUSH_SECONDS = 1.0
 
 
-class Load:
-    """One run: start it, mark what happens, stop it, then read ``result``."""
+class LoadGenerator:
+    """Starts and stops the threads of a load: one for each client, one for a periodic job."""
+
+    def __init__(self, plan: LoadPlan) -> None:
+        self.plan = plan
+        self.pace = Pace(plan)
+        self._ended = threading.Event()
+        self._executor = futures.ThreadPoolExecutor(plan.threads + 1, "load")
+        self._clients: list[futures.Future[None]] = []
+        self._jobs: list[futures.Future[None]] = []
+
+    def start_clients(self, clients: Iterable[Client]) -> None:
+        """Run each client in a thread of its own."""
+        for client in clients:
+            self._clients.append(self._executor.submit(self._guarded, client.run))
+
+    def start_job(self, seconds: float, job: Callable[[], None]) -> None:
+        """Call ``job`` at this interval until ``end``. There is a thread for only one job."""
+
+        def repeat() -> None:
+            while not self._ended.wait(seconds):
+                job()
+
+        self._jobs.append(self._executor.submit(self._guarded, repeat))
+
+    def stop(self) -> None:
+        """Start no more requests; those in flight have STOP_SECONDS to finish."""
+        self.pace.stop()
+
+    def wait(self, seconds: float) -> bool:
+        """Wait that long at most for the clients to end; return whether they have."""
+        return not futures.wait(self._clients, seconds).not_done
+
+    def expired(self, since: float) -> bool:
+        """Return whether a statement sent at this time (of the pace's clock) has timed out."""
+        now = self.pace.clock()
+        return now - since > ANSWER_SECONDS or now - self.pace.end > STOP_SECONDS
+
+    def end(self) -> None:
+        """Stop, wait for every thread, and raise the exception that one of them died of, if any."""
+        self.stop()
+        futures.wait(self._clients)
+        self._ended.set()
+        self._executor.shutdown()
+        self._close()
+        for future in (*self._clients, *self._jobs):
+            future.result()
+
+    def _close(self) -> None:
+        """Release what the clients shared, once every thread has ended."""
+
+    def _guarded(self, work: Callable[[], None]) -> None:
+        """Stop the whole run when a thread dies of a bug or of a full disk."""
+        try:
+            work()
+        except BaseException:
+            self.stop()
+            raise
+
+
+class Load(LoadGenerator):
+    """A run of ledger clients: start it, mark events, end it, then read ``result``."""
 
     def __init__(self, plan: LoadPlan, ledger: Ledger) -> None:
-        self.plan = plan
         self.ledger = ledger
         self.started = datetime.now(UTC)
         self.recorder = Recorder(writes=plan.writes)
-        self.pace = Pace(plan)
         self._result: Result | None = None
-        self._ended = threading.Event()
-        self._executor = futures.ThreadPoolExecutor(plan.threads + 1, "stress")
-        self._clients: list[futures.Future[None]] = []
-        self._flusher: futures.Future[None] | None = None
+        super().__init__(plan)
 
     @property
     def run(self) -> UUID:
@@ -48,44 +103,21 @@ class Load:
             raise CitadelleError("La charge court encore : son résultat vient après la fin.")
         return self._result
 
-    def start(self, entrance: Entrance) -> None:
-        """Let the clients go."""
-        for book in self.ledger.books:
-            client = Client(self.run, book, self.pace, entrance, self.recorder)
-            self._clients.append(self._executor.submit(self._guarded, client.run))
-        self._flusher = self._executor.submit(self._guarded, self._flush)
+    def start(self, source: ConnectionSource) -> None:
+        """Start one client for each file of the ledger."""
+        self.start_clients(
+            LedgerClient(self.pace, source, self.recorder, self.run, book)
+            for book in self.ledger.books
+        )
+        self.start_job(FLUSH_SECONDS, self.ledger.flush)
 
     def mark(self, text: str) -> None:
         """Put a mark on the time line: a fault injected, a fault ended."""
         self.recorder.mark(text)
 
-    def stop(self) -> None:
-        """Start no more requests; those in flight have STOP_SECONDS."""
-        self.pace.stop()
-
-    def wait(self, seconds: float) -> bool:
-        """Wait that long at most for the clients to end; return whether they have."""
-        return not futures.wait(self._clients, seconds).not_done
-
     def snapshot(self) -> Snapshot:
-        """Return the state now."""
+        """Return the current figures."""
         return self.recorder.snapshot()
-
-    def expired(self, since: float) -> bool:
-        """Tell whether an answer awaited since this moment (clock) is awaited no longer."""
-        now = self.pace.clock()
-        return now - since > ANSWER_SECONDS or now - self.pace.end > STOP_SECONDS
-
-    def end(self) -> None:
-        """Stop, wait for every client, close the ledger; raise what a client died of, if any."""
-        self.stop()
-        futures.wait(self._clients)
-        self._ended.set()
-        self._executor.shutdown()
-        self.ledger.close()
-        self.recorder.finish(self.pace.end)
-        for future in (*self._clients, *filter(None, [self._flusher])):
-            future.result()
 
     def conclude(self, verdict: Verdict) -> None:
         """Make the result, once the ledger has been compared."""
@@ -111,14 +143,6 @@ class Load:
             verdict=verdict,
         )
 
-    def _guarded(self, work: Callable[[], None]) -> None:
-        """End the whole run when a client dies of a fault of its own code, or of a full disk."""
-        try:
-            work()
-        except BaseException:
-            self.stop()
-            raise
-
-    def _flush(self) -> None:
-        while not self._ended.wait(FLUSH_SECONDS):
-            self.ledger.flush()
+    def _close(self) -> None:
+        self.ledger.close()
+        self.recorder.finish(self.pace.end)

@@ -1,14 +1,18 @@
-"""The mixed workload in the background: ``with running(databases) as workload``."""
+"""The mixed workload: long transactions, a report, VACUUM, LISTEN and bulk loads.
+
+Each is a kind of client of the load generator. Use it as ``with running(databases) as workload``.
+"""
 
 from __future__ import annotations
 
-import threading
+import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import psycopg
 
@@ -17,12 +21,36 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load import mixed_verdict
-from citadelle.lab.load.mixed_clients import BURST_PAUSE_SECONDS, KINDS, TABLES, Client
-from citadelle.lab.load.mixed_databases import Databases
-from citadelle.lab.load.mixed_report import ClientReport, MixedReport
+from citadelle.lab.load.load import LoadGenerator
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
+from citadelle.lab.load.recorder import Recorder
+from citadelle.lab.load.result import ClientReport, ErrorClass, MixedReport
+from citadelle.lab.load.session import STOP_SECONDS, Connection, Dedicated
+from citadelle.lab.load.worker import Client
 from citadelle.model.cluster import Cluster
 
 START_SECONDS = 120.0
+TRANSACTION_SECONDS = 20.0
+# Longer than a standby lets a reader hold back replay (max_standby_streaming_delay, 30 s).
+REPORT_SECONDS = 45.0
+# Rows of a kilobyte: two WAL segments, more than the lag that HAProxy allows a replica.
+BURST_ROWS, BURST_PAUSE_SECONDS = 32_000, 15.0
+RETRY_SECONDS = 0.5
+NAME = "citadelle-mixte"
+
+TABLES = {
+    REPORTS: """
+        DROP TABLE IF EXISTS accounts;
+        CREATE TABLE accounts AS SELECT n AS id, 0 AS balance FROM generate_series(1, 20000) AS n
+    """,
+    BATCHES: """
+        DROP TABLE IF EXISTS staging, commits;
+        CREATE TABLE staging (id int, payload text);
+        CREATE TABLE commits (id uuid PRIMARY KEY)
+    """,
+}
+BURST = "INSERT INTO staging SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, %s) AS n"
 # CHECKPOINT is always immediate. Starting a backup asks for a spread one, which goes on when
 # nobody waits for it any more; the backup ends with the session.
 SPREAD_CHECKPOINT = """
@@ -32,12 +60,128 @@ EXCEPTION WHEN query_canceled THEN NULL; END $$;
 """
 
 
-class Workload:
-    """The clients of one run; ``report`` is there once it is over."""
+@dataclass(frozen=True)
+class Kind:
+    """A kind of client; ``work`` does one unit of work and returns whether it completed it."""
+
+    name: str
+    title: str
+    database: str | None
+    service: str
+    work: Callable[[MixedClient, Connection], bool]
+    pause_seconds: float = 0.0
+
+
+class MixedClient(Client):
+    """Repeats the work of its kind on one connection; its recorder's gap is its longest wait."""
+
+    def __init__(self, kind: Kind, databases: Databases, generator: LoadGenerator) -> None:
+        source = Dedicated(
+            databases.parameters(kind.database, kind.service), generator.expired, NAME
+        )
+        super().__init__(generator.pace, source, Recorder(classify=_classify))
+        self.kind = kind
+        self.completed = 0
+        self.acknowledged: set[UUID] = set()
+
+    def run(self) -> None:
+        """Work until the run is over, then close the connection."""
+        with closing(self.source):
+            super().run()
+        self.recorder.finish(self.pace.clock())
+
+    def execute(self, connection: Connection, sql: str, *values: object) -> None:
+        """Run a statement. Any answer ends a wait, so the recorder counts it as a write."""
+        start = self.pace.clock()
+        connection.execute(sql, values or None)
+        self.recorder.answered(start, self.pace.clock(), write=True)
+
+    @contextmanager
+    def transaction(self, connection: Connection) -> Iterator[None]:
+        """Run the block in a transaction, with a row that later shows whether its commit held."""
+        connection.execute("BEGIN")
+        self.execute(connection, "INSERT INTO commits VALUES (%s)", key := uuid4())
+        yield
+        self.execute(connection, "COMMIT")
+        self.acknowledged.add(key)
+
+    def repeat(self, connection: Connection, sql: str, seconds: float) -> bool:
+        """Repeat a statement for so long; return False if the run ends first."""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            if self.pace.over():
+                return False
+            self.execute(connection, sql)
+        return True
+
+    def _ask(self, connection: Connection, _due: float) -> None:
+        if not self.pace.over():
+            self.completed += self.kind.work(self, connection)
+            self.pace.wait(self.kind.pause_seconds)
+            self.recorder.resume()
+
+    def _back_off(self, _stage: str) -> None:
+        self.pace.wait(RETRY_SECONDS)
+
+
+def _classify(error: Exception) -> tuple[str, str]:
+    return type(error).__name__, str(error).strip().partition("\n")[0]
+
+
+def _transaction(offset: float, client: MixedClient, connection: Connection) -> bool:
+    """Commit by the clock, so that two clients stay half a period apart after any error."""
+    with client.transaction(connection):
+        seconds = TRANSACTION_SECONDS - (time.monotonic() + offset) % TRANSACTION_SECONDS
+        return client.repeat(connection, "SELECT pg_sleep(0.2)", seconds)
+
+
+def _report(client: MixedClient, connection: Connection) -> bool:
+    connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+    sql = "SELECT sum(balance), pg_sleep(0.2) FROM accounts"
+    whole = client.repeat(connection, sql, REPORT_SECONDS)
+    client.execute(connection, "COMMIT")
+    return whole
+
+
+def _update(client: MixedClient, connection: Connection) -> bool:
+    client.execute(connection, "UPDATE accounts SET balance = balance + 1 WHERE mod(id, 20) = 0")
+    client.execute(connection, "VACUUM accounts")
+    return True
+
+
+def _listen(client: MixedClient, connection: Connection) -> bool:
+    connection.execute("LISTEN citadelle_mixte")
+    client.execute(connection, "NOTIFY citadelle_mixte")
+    if not list(connection.notifies(timeout=STOP_SECONDS, stop_after=1)):
+        raise psycopg.OperationalError("notification non reçue")
+    return True
+
+
+def _bulk_load(client: MixedClient, connection: Connection) -> bool:
+    with client.transaction(connection):
+        client.execute(connection, "TRUNCATE staging")
+        client.execute(connection, BURST, BURST_ROWS)
+    return True
+
+
+KINDS = (
+    *(
+        Kind("transaction", "Transactions de 20 s", BATCHES, "pooled", partial(_transaction, at))
+        for at in (0, TRANSACTION_SECONDS / 2)
+    ),
+    Kind("report", "Rapport sur un réplica", REPORTS, "ro", _report, 5.0),
+    Kind("update", "UPDATE et VACUUM", REPORTS, "rw", _update, 2.0),
+    Kind("listen", "Session LISTEN", None, "rw", _listen, 0.5),
+    Kind("bulk", "Chargements en masse", BATCHES, "rw", _bulk_load, BURST_PAUSE_SECONDS),
+)
+
+
+class Workload(LoadGenerator):
+    """A run with one client for each entry of KINDS; ``report`` is set once it is over."""
 
     def __init__(self, databases: Databases) -> None:
-        self.stop = threading.Event()
-        self.clients = [Client(kind, databases, self.stop) for kind in KINDS]
+        super().__init__(LoadPlan(threads=len(KINDS)))
+        self.clients = [MixedClient(kind, databases, self) for kind in KINDS]
         self.report: MixedReport | None = None
 
     def idle(self) -> str | None:
@@ -47,9 +191,9 @@ class Workload:
         """
         first = {"update": 2, "bulk": 1}
         late = [
-            " : ".join([c.kind.title, *c.messages.values()])
+            " : ".join([c.kind.title, *(error.first_message for error in _errors(c))])
             for c in self.clients
-            if not c.answered or c.completed < first.get(c.kind.name, 0)
+            if not c.recorder.acknowledged or c.completed < first.get(c.kind.name, 0)
         ]
         return " ; ".join(late) or None
 
@@ -65,17 +209,14 @@ def running(databases: Databases) -> Iterator[Workload]:
     _create_tables(databases)
     gaps = mixed_verdict.gaps(cluster) if cluster.topology.backup else None
     workload = Workload(databases)
-    with ThreadPoolExecutor(len(workload.clients) + 1, "mixed") as pool:
-        try:
-            threads = [pool.submit(client.run) for client in workload.clients]
-            wait_until(workload.idle, "Charge mixte", START_SECONDS, "Voir « invoke status ».")
-            _spread_checkpoint(cluster)
-            threads.append(pool.submit(_checkpoints, cluster, workload.stop))
-            yield workload
-        finally:
-            workload.stop.set()
-    for thread in threads:
-        thread.result()
+    try:
+        workload.start_clients(workload.clients)
+        wait_until(workload.idle, "Charge mixte", START_SECONDS, "Voir « invoke status ».")
+        _spread_checkpoint(cluster)
+        workload.start_job(2 * BURST_PAUSE_SECONDS, partial(_renew_checkpoint, cluster, workload))
+        yield workload
+    finally:
+        workload.end()
     present, unread = None, []
     try:
         present = mixed_verdict.commits(databases)
@@ -83,7 +224,7 @@ def running(databases: Databases) -> Iterator[Workload]:
         unread.append(str(error))
     kinds = groupby(workload.clients, lambda client: client.kind.name)
     workload.report = MixedReport(
-        clients=tuple(_felt([*same], present) for _, same in kinds),
+        clients=tuple(_client_report([*same], present) for _, same in kinds),
         unread=tuple(unread),
         replication=tuple(mixed_verdict.replication(cluster)),
         archive=None if gaps is None else tuple(mixed_verdict.archive(cluster, gaps)),
@@ -113,21 +254,31 @@ def _spread_checkpoint(cluster: Cluster) -> None:
     postgres.run_sql(cluster.topology, leader, SPREAD_CHECKPOINT, seconds=BURST_PAUSE_SECONDS)
 
 
-def _checkpoints(cluster: Cluster, stop: threading.Event) -> None:
-    """Keep a spread checkpoint under way, whoever is the primary."""
-    while not stop.wait(2 * BURST_PAUSE_SECONDS):
-        with suppress(CitadelleError):  # a fault may have taken the primary just now
+def _renew_checkpoint(cluster: Cluster, workload: Workload) -> None:
+    """Keep a spread checkpoint under way, whichever node is the primary."""
+    if not workload.pace.over():
+        with suppress(CitadelleError):  # a fault may have killed the primary just now
             _spread_checkpoint(cluster)
 
 
-def _felt(same: Sequence[Client], present: set[UUID] | None) -> ClientReport:
+def _errors(client: MixedClient) -> list[ErrorClass]:
+    return sorted(client.recorder.errors(), key=lambda error: error.first_at)
+
+
+def _client_report(same: Sequence[MixedClient], present: set[UUID] | None) -> ClientReport:
+    """Add up the clients of one kind; ``present`` holds the commits that the primary has."""
     acknowledged = {key for client in same for key in client.acknowledged}
+    errors: Counter[str] = Counter()
+    messages = {}
+    for error in (error for client in same for error in _errors(client)):
+        errors[name := f"{error.stage} : {error.name}"] += error.count
+        messages[name] = error.first_message
     return ClientReport(
         name=same[0].kind.name,
         title=same[0].kind.title,
         completed=sum(client.completed for client in same),
-        longest_wait_seconds=max(client.longest_wait for client in same),
-        errors=dict(sum((client.errors for client in same), Counter())),
-        messages={name: text for client in same for name, text in client.messages.items()},
+        longest_wait_seconds=max(client.recorder.gap.seconds for client in same),
+        errors=dict(errors),
+        messages=messages,
         lost=len(acknowledged - present) if acknowledged and present is not None else None,
     )

@@ -10,6 +10,7 @@ import math
 import threading
 import time
 from array import array
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import psycopg
@@ -38,13 +39,21 @@ class Snapshot:
 def describe(error: Exception) -> tuple[str, str]:
     """Return an error's class, SQLSTATE's two characters or its name, and its message."""
     state = error.sqlstate if isinstance(error, psycopg.Error) else None
-    return state[:2] if state else type(error).__name__, " ".join(str(error).split())
+    message = " ".join(str(error).split())[:MESSAGE_LENGTH]
+    return state[:2] if state else type(error).__name__, message
 
 
 class Recorder:
     """Counts, latencies, errors, gaps and marks of one run; safe from any thread."""
 
-    def __init__(self, *, writes: bool = True, clock: Clock = time.monotonic) -> None:
+    def __init__(
+        self,
+        *,
+        writes: bool = True,
+        clock: Clock = time.monotonic,
+        classify: Callable[[Exception], tuple[str, str]] = describe,
+    ) -> None:
+        self._classify = classify
         self.clock = clock
         self.start = clock()
         self.reads = 0
@@ -72,18 +81,23 @@ class Recorder:
             else:
                 self.reads += 1
 
+    def resume(self) -> None:
+        """Restart the measure of the gap, after a pause that the client chose to make."""
+        with self._lock:
+            self._last_write = self.clock()
+
     def failed(self, stage: str, error: Exception) -> None:
         """Count an error that the application sees, when connecting or at a request."""
         with self._lock:
             now = self.clock()
             self._roll(now)
             self._failed += 1
-            _count(self._errors, stage, error, now - self.start)
+            self._count(self._errors, stage, error, now - self.start)
 
     def refused(self, error: Exception) -> None:
         """Count an attempt to connect that the pool hides from the application by another one."""
         with self._lock:
-            _count(self._refusals, "connexion", error, self.clock() - self.start)
+            self._count(self._refusals, "connexion", error, self.clock() - self.start)
 
     def mark(self, text: str) -> None:
         """Put a mark on the time line, now."""
@@ -154,10 +168,9 @@ class Recorder:
             second.clear()
         self._failed = 0
 
-
-def _count(
-    known: dict[tuple[str, str], ErrorClass], stage: str, error: Exception, at: float
-) -> None:
-    name, message = describe(error)
-    first = known.get((stage, name)) or ErrorClass(stage, name, 0, message[:MESSAGE_LENGTH], at)
-    known[stage, name] = replace(first, count=first.count + 1)
+    def _count(
+        self, known: dict[tuple[str, str], ErrorClass], stage: str, error: Exception, at: float
+    ) -> None:
+        name, message = self._classify(error)
+        first = known.get((stage, name)) or ErrorClass(stage, name, 0, message, at)
+        known[stage, name] = replace(first, count=first.count + 1)

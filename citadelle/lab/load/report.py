@@ -1,21 +1,19 @@
-"""A run for people: a table, and one page that prints and needs no network; and its JSON."""
+"""The report of `invoke stress`: its live progress line, console tables, HTML page and JSON."""
 
 from __future__ import annotations
 
 from datetime import datetime
 from pathlib import Path
 
-from citadelle.base import pages, progress
 from citadelle.base.numbers import amount, count, duration, quantity
 from citadelle.base.pages import Head
-from citadelle.base.progress import console, plain
-from citadelle.lab.load import chart
+from citadelle.base.progress import console
 from citadelle.lab.load.load_plan import LIFETIME_SECONDS, LoadPlan
-from citadelle.lab.load.result import Result
-from citadelle.lab.load.verdict import Writer
+from citadelle.lab.load.result import MixedReport, Result
+from citadelle.lab.report import chart, writer
 from citadelle.model.topology import Topology
 
-ENTRANCES = {
+ENDPOINTS = {
     "pooled": "PgBouncer",
     "pooled_ro": "PgBouncer, lecture seule",
     "rw": "HAProxy, lecture/écriture",
@@ -26,7 +24,7 @@ MODES = {"rw": "écritures", "ro": "lectures", "mixed": "écritures et lectures"
 
 def describe(plan: LoadPlan) -> str:
     """Return what a plan does, in one line."""
-    parts = [f"{plan.threads} clients", MODES[plan.mode], f"par {ENTRANCES[plan.service]}"]
+    parts = [f"{plan.threads} clients", MODES[plan.mode], f"par {ENDPOINTS[plan.service]}"]
     parts.append("connexions gardées (pool)" if plan.kept else "une connexion par requête")
     if plan.kept and plan.lifetime_seconds != LIFETIME_SECONDS:
         parts.append(f"remplacées avant {plan.lifetime_seconds:g} s")
@@ -71,36 +69,29 @@ def rows(result: Result) -> list[tuple[str, str]]:
 
 def show(result: Result) -> None:
     """Print the figures, the errors and the problems."""
-    grid = progress.table("Charge", "Mesure", "Valeur", numbers=("Valeur",))
-    for name, value in rows(result):
-        grid.add_row(name, value)
-    console.print(grid)
-    for error in result.errors:
-        text = f"{error.stage}, {error.name} × {count(error.count)} : {error.first_message}"
-        console.print(f"[yellow]![/] {plain(text)}")
+    console.print(writer.table("Charge", ("Mesure", "Valeur"), ("Valeur",), rows(result)))
+    errors = (f"{e.stage}, {e.name} × {count(e.count)} : {e.first_message}" for e in result.errors)
+    writer.show_lines(errors, writer.WARNING)
     if result.mixed:
-        result.mixed.show()
-    for problem in result.problems():
-        console.print(f"[red]✘[/] {plain(problem)}")
+        show_mixed(result.mixed, "Charge mixte")
+    writer.show_lines(result.problems())
 
 
-def page(result: Result, topology: Topology) -> str:
-    """Return the report as one HTML page."""
-    nodes = {int(topology.address(node, "pg")): node for node in topology.pg}
-    began = datetime.fromisoformat(result.started)
-    return pages.render(
-        "lab/templates/stress.html.j2",
-        Head(
-            "charge", began, not result.problems(), verdict(result), topology.settings.cluster_name
-        ),
-        result=result,
-        summary=describe(result.plan),
-        rows=rows(result),
-        chart=chart.draw(result),
-        size=chart,
-        writers=[(_name(writer, nodes), writer) for writer in result.verdict.writers],
-        since=lambda at: at - began.timestamp(),
-    )
+def show_mixed(mixed: MixedReport, title: str) -> None:
+    """Print a row for each kind of client of the mixed workload, then their errors."""
+    numbers = ("Terminés", "Erreurs", "Attente max (s)", "Commits perdus")
+    cells, errors = [], []
+    for c in mixed.clients:
+        figures = (
+            count(c.completed),
+            count(sum(c.errors.values())),
+            amount(c.longest_wait_seconds),
+        )
+        cells.append((c.title, *figures, "–" if c.lost is None else str(c.lost)))
+        errors += [f"{c.title}, {name} × {n} : {c.messages[name]}" for name, n in c.errors.items()]
+    console.print(writer.table(title, ("Client", *numbers), numbers, cells))
+    writer.show_lines(errors, writer.WARNING)
+    console.print(mixed.summary())
 
 
 def verdict(result: Result) -> str:
@@ -112,10 +103,18 @@ def verdict(result: Result) -> str:
     return "Aucun seuil dépassé."
 
 
-def write(result: Result, topology: Topology, directory: Path, stem: str = "stress") -> None:
-    """Write the page and the JSON."""
-    pages.write(directory, stem, page(result, topology), result.as_json())
-
-
-def _name(writer: Writer, nodes: dict[int, str]) -> str:
-    return nodes.get(writer.server, "inconnu")
+def write(result: Result, topology: Topology, folder: Path) -> Path:
+    """Write stress.html and stress.json; return the page's path."""
+    nodes = {int(topology.address(node, "pg")): node for node in topology.pg}
+    began, cluster = datetime.fromisoformat(result.started), topology.settings.cluster_name
+    values = {
+        "result": result,
+        "summary": describe(result.plan),
+        "rows": rows(result),
+        "chart": chart.timeline(result),
+        "size": chart,
+        "writers": [(nodes.get(one.server, "inconnu"), one) for one in result.verdict.writers],
+        "since": lambda at: at - began.timestamp(),
+    }
+    head = Head("charge", began, not result.problems(), verdict(result), cluster)
+    return writer.write(folder, "stress", "stress", head, result.as_json(), **values)

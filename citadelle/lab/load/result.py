@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from citadelle.lab.load.load_plan import THRESHOLDS, LoadPlan
-from citadelle.lab.load.mixed_report import MixedReport
 from citadelle.lab.load.verdict import Verdict
 
 
@@ -50,6 +49,47 @@ class ErrorClass:
     count: int
     first_message: str
     first_at: float
+
+
+@dataclass(frozen=True)
+class ClientReport:
+    """One kind of client; ``errors`` and their first ``messages`` are by class.
+
+    ``lost`` counts commits that were acknowledged and are missing; None when not looked for.
+    """
+
+    name: str
+    title: str
+    completed: int
+    longest_wait_seconds: float
+    errors: Mapping[str, int]
+    messages: Mapping[str, str]
+    lost: int | None
+
+
+@dataclass(frozen=True)
+class MixedReport:
+    """One run; each tuple of texts says what is wrong, in French.
+
+    ``unread``: why commits could not be looked for. ``archive`` is None without a repository.
+    """
+
+    clients: tuple[ClientReport, ...]
+    unread: tuple[str, ...]
+    replication: tuple[str, ...]
+    archive: tuple[str, ...] | None
+
+    def problems(self, *, may_lose: bool = False) -> list[str]:
+        """Return the verdict: empty when it holds. Clients' errors are reported, not judged."""
+        lost = [f"{c.title} : commits acquittés perdus : {c.lost}" for c in self.clients if c.lost]
+        return [*([] if may_lose else lost), *self.unread, *self.replication, *(self.archive or ())]
+
+    def summary(self) -> str:
+        """Return the state of replication and of the archive in one line."""
+        replicas = "en défaut" if self.replication else "tous en streaming et à jour"
+        archive = "en défaut" if self.archive else "aucun nouveau trou"
+        archive = "non vérifiée, aucun dépôt" if self.archive is None else archive
+        return f"Réplicas : {replicas}. Archive du WAL : {archive}."
 
 
 @dataclass(frozen=True)

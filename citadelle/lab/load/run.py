@@ -18,9 +18,8 @@ from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
 from citadelle.lab.load.mixed_workload import beside
 from citadelle.lab.load.primary import Primary
-from citadelle.lab.load.session import PerRequest, Pooled
+from citadelle.lab.load.session import ConnectionSource, PerRequest, Pooled
 from citadelle.lab.load.verdict import Verdict, compare
-from citadelle.lab.load.worker import Entrance
 from citadelle.model.cluster import Cluster
 
 
@@ -40,15 +39,15 @@ def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator
     primary = Primary(cluster)
     primary.prepare()
     load = Load(plan, Ledger(cluster.home.build / "stress", plan.threads))
-    entrance = _entrance(cluster, load)
+    source = _connection_source(cluster, load)
     try:
-        load.start(entrance)
+        load.start(source)
         yield load
     finally:
         try:
             load.end()
         finally:
-            entrance.close()
+            source.close()
         load.conclude(_verdict(primary, load, erase=erase))
 
 
@@ -81,7 +80,7 @@ def _refuse_closed(cluster: Cluster, plan: LoadPlan) -> None:
         raise CitadelleError("POOLING=strict : seul --path pooled est ouvert aux applications.")
 
 
-def _entrance(cluster: Cluster, load: Load) -> Entrance:
+def _connection_source(cluster: Cluster, load: Load) -> ConnectionSource:
     parameters = connect.parameters(cluster, load.plan.service)
     if not load.plan.kept:
         return PerRequest(parameters, load.expired)

@@ -7,8 +7,8 @@ import select
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Any
+from contextlib import AbstractContextManager, closing, contextmanager
+from typing import Any, Protocol
 
 import psycopg
 from psycopg.abc import RV, PQGen
@@ -77,24 +77,52 @@ def patient(expired: Expired) -> type[PatientConnection]:
     return type("Connection", (PatientConnection,), {"expired": staticmethod(expired)})
 
 
-class PerRequest:
-    """A connection for each request: every refusal is an error that the application sees."""
+class ConnectionSource(Protocol):
+    """Provides the connections of one client or of several."""
 
-    def __init__(self, parameters: dict[str, Any], expired: Expired) -> None:
+    def borrow(self) -> AbstractContextManager[Connection]:
+        """Lend a connection for one request; raise psycopg.Error when there is none."""
+
+    def close(self) -> None:
+        """Close the connections that are kept."""
+
+
+class PerRequest:
+    """Opens a connection for each request, so that the application sees every refusal."""
+
+    def __init__(self, parameters: dict[str, Any], expired: Expired, name: str = NAME) -> None:
         self._class = patient(expired)
-        self._parameters = parameters | DEAD_PEER | {"application_name": NAME}
+        self._parameters = parameters | DEAD_PEER | {"application_name": name, "autocommit": True}
+
+    def borrow(self) -> AbstractContextManager[Connection]:
+        """Open a connection that is closed at the end of the block."""
+        return closing(self._class.connect(**self._parameters))
+
+    def close(self) -> None:
+        """Do nothing, since no connection is kept."""
+
+
+class Dedicated(PerRequest):
+    """Keeps the connection of a single client from one request to the next, until an error."""
+
+    _connection: Connection | None = None
 
     @contextmanager
     def borrow(self) -> Iterator[Connection]:
-        """Connect, lend, close; psycopg.Error when refused."""
-        connection = self._class.connect(**self._parameters, autocommit=True)
+        """Lend the connection, after opening it if there is none."""
+        if self._connection is None:
+            self._connection = self._class.connect(**self._parameters)
         try:
-            yield connection
-        finally:
-            connection.close()
+            yield self._connection
+        except psycopg.Error:
+            self.close()
+            raise
 
     def close(self) -> None:
-        """Nothing is kept."""
+        """Close the connection."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
 
 
 class Pooled:

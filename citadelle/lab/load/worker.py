@@ -1,10 +1,9 @@
-"""One client: asks, records what it was told, reconnects, until the run is over."""
+"""The request loop that every client of a load runs, and the client that writes the ledger."""
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
-from dataclasses import dataclass
-from typing import Protocol
+from abc import ABC, abstractmethod
+from dataclasses import dataclass, field
 from uuid import UUID
 
 import psycopg
@@ -13,7 +12,7 @@ from citadelle.lab.load import statements
 from citadelle.lab.load.ledger import Book, WriteOutcome
 from citadelle.lab.load.pace import Pace
 from citadelle.lab.load.recorder import Recorder
-from citadelle.lab.load.session import Connection
+from citadelle.lab.load.session import Connection, ConnectionSource
 
 # Between two attempts to connect: doubled each time, from the first to the last.
 FIRST_BACKOFF_SECONDS = 0.05
@@ -26,55 +25,54 @@ class StaleRead(psycopg.DataError):
     """A client does not find, where it wrote it, what was acknowledged to it."""
 
 
-class Entrance(Protocol):
-    """Where connections come from."""
-
-    def borrow(self) -> AbstractContextManager[Connection]:
-        """Lend a connection for one request; psycopg.Error when there is none."""
-
-    def close(self) -> None:
-        """Close what is kept."""
-
-
 @dataclass
-class Client:
-    """A client and its last sequences: sent, and acknowledged (0 before the first)."""
+class Client(ABC):
+    """Sends requests at the pace of the run, records their errors, and reconnects."""
 
-    run_id: UUID
-    book: Book
     pace: Pace
-    entrance: Entrance
+    source: ConnectionSource
     recorder: Recorder
-    sent: int = 0
-    acknowledged: int = 0
-    requests: int = 0
-    backoff: float = FIRST_BACKOFF_SECONDS
+    backoff: float = field(default=FIRST_BACKOFF_SECONDS, init=False)
 
     def run(self) -> None:
-        """Take requests until there are no more."""
+        """Send requests until the run is over."""
         while (due := self.pace.take()) is not None:
             self.request(due)
             self.pace.pause()
 
     def request(self, due: float) -> None:
-        """Connect if need be and ask once; whatever goes wrong is recorded."""
-        asked = False
+        """Borrow a connection and send one request; record the error if either fails."""
+        stage = CONNECTING
         try:
-            with self.entrance.borrow() as connection:
-                asked = True
+            with self.source.borrow() as connection:
+                stage = ASKING
                 self._ask(connection, due)
         except psycopg.Error as error:
-            if asked:
-                self.recorder.failed(ASKING, error)
-            elif not self.pace.over():
-                self.recorder.failed(CONNECTING, error)
-                self._back_off()
+            if stage == ASKING or not self.pace.over():
+                self.recorder.failed(stage, error)
+                self._back_off(stage)
             return
         self.backoff = FIRST_BACKOFF_SECONDS
 
-    def _back_off(self) -> None:
-        self.pace.wait(self.backoff)
-        self.backoff = min(2 * self.backoff, LAST_BACKOFF_SECONDS)
+    def _back_off(self, stage: str) -> None:
+        if stage == CONNECTING:
+            self.pace.wait(self.backoff)
+            self.backoff = min(2 * self.backoff, LAST_BACKOFF_SECONDS)
+
+    @abstractmethod
+    def _ask(self, connection: Connection, due: float) -> None:
+        """Send the request that was due at this time, and record its answer."""
+
+
+@dataclass
+class LedgerClient(Client):
+    """Writes or reads one row per request; ``sent`` and ``acknowledged`` are sequence numbers."""
+
+    run_id: UUID
+    book: Book
+    sent: int = 0
+    acknowledged: int = 0
+    requests: int = 0
 
     def _ask(self, connection: Connection, due: float) -> None:
         write = self._next_is_a_write()

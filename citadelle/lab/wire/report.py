@@ -1,4 +1,4 @@
-"""What the captures prove, for people: a table, and one page that prints and needs no network."""
+"""The report of the packet capture: a console table, an HTML page and JSON."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pathlib import Path
 
 from rich.table import Table
 
-from citadelle.base import pages, progress
 from citadelle.base.numbers import count, quantity, size
 from citadelle.base.pages import Head
+from citadelle.lab.report import writer
 from citadelle.lab.wire import picture
 from citadelle.lab.wire.judgement import Judgement, Kind
 from citadelle.lab.wire.summary import Row
@@ -27,17 +27,17 @@ NOTEWORTHY = (Kind.UNFINISHED, Kind.REFUSED, Kind.UNANSWERED)
 def table(result: Result) -> Table:
     """Return one line per flow of the table, and one for all that is in no flow."""
     numbers = ("Port", "Flux", "Octets")
-    columns = ("De → vers", "Réseau", *numbers, "TLS", "Verdict")
-    grid = progress.table("Ce qui circule", *columns, numbers=numbers)
+    rows = []
     for row in result.rows:
         ends = f"{row.flow.source} → {row.flow.target}"
         cells = (str(row.number), str(row.streams), size(row.size), encryption(row))
-        grid.add_row(ends, row.flow.network, *cells, _verdict(result, row))
+        rows.append((ends, row.flow.network, *cells, _verdict(result, row)))
     if strangers := [v for v in result.streams if v.place.flow is None]:
         total = sum(v.bytes_up + v.bytes_down for v in strangers)
         cells = ("", str(len(strangers)), size(total), "")
-        grid.add_row("hors de la table", "", *cells, "[red]✘ interdit[/]")
-    return grid
+        rows.append(("hors de la table", "", *cells, "[red]✘ interdit[/]"))
+    columns = ("De → vers", "Réseau", *numbers, "TLS", "Verdict")
+    return writer.table("Ce qui circule", columns, numbers, rows)
 
 
 def _verdict(result: Result, row: Row) -> str:
@@ -95,38 +95,6 @@ def verdict(result: Result) -> str:
     return f"{streams} ; aucun octet hors de TLS, aucun canari lisible."
 
 
-def page(
-    result: Result,
-    steps: Sequence[tuple[str, float]],
-    versions: Mapping[str, str],
-    date: datetime,
-) -> str:
-    """Return the report as one HTML page."""
-    head = Head(
-        title="ce qui circule sur les réseaux",
-        date=date,
-        kept=not result.problems,
-        verdict=verdict(result),
-        cluster=result.cluster,
-    )
-    return pages.render(
-        "lab/templates/wire.html.j2",
-        head,
-        result=result,
-        faulty=[v for v in result.streams if v.problems],
-        noteworthy=[v for v in result.streams if v.alerts or v.kind in NOTEWORTHY],
-        pairs=pairs(result.streams),
-        panels=picture.panels(result.streams),
-        width=picture.WIDTH,
-        box_width=picture.BOX_WIDTH,
-        steps=steps,
-        versions=versions,
-        size=size,
-        encryption=encryption,
-        clock=clock,
-    )
-
-
 def clock(seconds: float) -> str:
     """Return the time of day (UTC) of a moment given in seconds since 1970."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%H:%M:%S")
@@ -142,11 +110,27 @@ def write(
 
     ``steps`` are the scenario's, with their durations in seconds; ``versions`` what ran, by name.
     """
-    date = datetime.now(UTC)
+    date, versions = writer.now(), dict(versions or {})
     content = {
         "date": date.isoformat(timespec="seconds"),
-        "versions": dict(versions or {}),
+        "versions": versions,
         "steps": [{"title": title, "seconds": round(seconds, 1)} for title, seconds in steps],
         **result.as_json(),
     }
-    pages.write(directory, STEM, page(result, steps, versions or {}, date), content)
+    values = {
+        "result": result,
+        "faulty": [v for v in result.streams if v.problems],
+        "noteworthy": [v for v in result.streams if v.alerts or v.kind in NOTEWORTHY],
+        "pairs": pairs(result.streams),
+        "panels": picture.panels(result.streams),
+        "width": picture.WIDTH,
+        "box_width": picture.BOX_WIDTH,
+        "steps": steps,
+        "versions": versions,
+        "size": size,
+        "encryption": encryption,
+        "clock": clock,
+    }
+    title = "ce qui circule sur les réseaux"
+    head = Head(title, date, not result.problems, verdict(result), result.cluster)
+    writer.write(directory, STEM, "wire", head, content, **values)

@@ -11,6 +11,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.bench import cpu, measure, report, result, workloads
 from citadelle.lab.bench.result import Measure
+from citadelle.lab.report import writer
 from citadelle.model import env
 from citadelle.model.topology.machine import HERE
 from tests.unit import factory
@@ -201,16 +202,17 @@ def test_crowd_fits_the_bounds_as_shipped() -> None:
     assert crowd.target.endswith(" load_balance_hosts=random")
 
 
-def test_page_says_what_was_measured() -> None:
+def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Medians, range and processor time, in French."""
     asked = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", (16, 5, 3))
     measures = [
         measured(path.name, 1, rate)
         for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0, 500.0), strict=True)
     ]
-    units = {w.name: w.unit for w in asked.workloads}
-    found, pooled = result.rows(measures, units), result.pooler(measures, units)
-    html = report.page(asked, found, TOPOLOGY, datetime(2026, 11, 28, tzinfo=UTC), pooled)
+    monkeypatch.setattr(report, "REPORTS", tmp_path)
+    monkeypatch.setattr(writer, "now", lambda: datetime(2026, 11, 28, tzinfo=UTC))
+    report.write(asked, measures, TOPOLOGY, "bench")
+    html = (tmp_path / "bench.html").read_text(encoding="utf-8")
 
     assert "28/11/2026" in html
     assert "<strong>0,67</strong>" in html.partition("PgBouncer rapporté à 5000")[2]

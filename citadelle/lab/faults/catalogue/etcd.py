@@ -23,36 +23,36 @@ BOTH_GAP_SECONDS = 5.0
 QUORUM_SECONDS = 20.0
 
 
-def _kill_member(field: FaultContext) -> None:
-    containers.kill(field, field.etcd_leader)
+def _kill_member(context: FaultContext) -> None:
+    containers.kill(context, context.etcd_leader)
 
 
-def _kill_both(field: FaultContext) -> None:
-    containers.kill(field, *pod(field.primary), field.etcd_leader)
+def _kill_both(context: FaultContext) -> None:
+    containers.kill(context, *pod(context.primary), context.etcd_leader)
 
 
-def _kill_quorum(field: FaultContext) -> None:
-    containers.kill(field, field.etcd_leader, field.etcd_followers[0])
+def _kill_quorum(context: FaultContext) -> None:
+    containers.kill(context, context.etcd_leader, context.etcd_followers[0])
 
 
-def _wipe(field: FaultContext) -> None:
-    node = field.etcd_followers[0]
-    containers.kill(field, node)
-    field.wiped.add(node)
-    etcd_member.wipe(field.cluster, node)
+def _wipe(context: FaultContext) -> None:
+    node = context.etcd_followers[0]
+    containers.kill(context, node)
+    context.wiped.add(node)
+    etcd_member.wipe(context.cluster, node)
 
 
-def rejoin(field: FaultContext) -> None:
+def rejoin(context: FaultContext) -> None:
     """Bring back every member that was wiped; one that has data and a vote is only started."""
-    for node in sorted(field.wiped):
+    for node in sorted(context.wiped):
         # Not through the member itself: a learner answers, but not about members.
-        others = [other for other in field.cluster.etcd if other not in field.wiped]
-        if etcd_member.has_data(field.cluster, node):
-            etcd_member.start_as(field.cluster, node, "new", field.cluster.etcd)
-            containers.revive(field)
-            if not _learns(field.cluster, node):
+        others = [other for other in context.cluster.etcd if other not in context.wiped]
+        if etcd_member.has_data(context.cluster, node):
+            etcd_member.start_as(context.cluster, node, "new", context.cluster.etcd)
+            containers.revive(context)
+            if not _learns(context.cluster, node):
                 continue
-        etcd_member.replace(field.cluster, node, etcd_member.root(field.cluster, others))
+        etcd_member.replace(context.cluster, node, etcd_member.root(context.cluster, others))
 
 
 def _learns(cluster: Cluster, node: str) -> bool:

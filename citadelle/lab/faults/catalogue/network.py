@@ -14,20 +14,20 @@ GIVEN_UP_SECONDS = 5.0
 SLOW_SECONDS = 15.0
 
 
-def _isolate(field: FaultContext) -> None:
-    cuts.apply(field, field.primary, cuts.isolation(field.cluster.topology))
+def _isolate(context: FaultContext) -> None:
+    cuts.apply(context, context.primary, cuts.isolation(context.cluster.topology))
 
 
-def _from_etcd(field: FaultContext) -> None:
-    cuts.apply(field, field.primary, cuts.from_etcd(field.cluster.topology))
+def _from_etcd(context: FaultContext) -> None:
+    cuts.apply(context, context.primary, cuts.from_etcd(context.cluster.topology))
 
 
-def _one_way(field: FaultContext) -> None:
-    cuts.apply(field, field.primary, cuts.towards(field.cluster.topology, field.standby))
+def _one_way(context: FaultContext) -> None:
+    cuts.apply(context, context.primary, cuts.towards(context.cluster.topology, context.standby))
 
 
-def _slow(field: FaultContext) -> None:
-    cuts.slow(field, field.standby, field.primary)
+def _slow(context: FaultContext) -> None:
+    cuts.slow(context, context.standby, context.primary)
 
 
 FAULTS = (

@@ -14,14 +14,14 @@ from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 PLANNED_GAP_SECONDS = 3.0
 
 
-def _switch_over(field: FaultContext) -> None:
-    outcome = switchover.run(field.cluster, Steps())
-    field.notes += [outcome.problem] if outcome.problem else []
+def _switch_over(context: FaultContext) -> None:
+    outcome = switchover.run(context.cluster, Steps())
+    context.notes += [outcome.problem] if outcome.problem else []
 
 
-def _roll(field: FaultContext) -> None:
-    executor.run(roll := OperationContext(field.cluster), Scope(force=True))
-    field.notes += roll.notes
+def _roll(context: FaultContext) -> None:
+    executor.run(roll := OperationContext(context.cluster), Scope(force=True))
+    context.notes += roll.notes
 
 
 FAULTS = (

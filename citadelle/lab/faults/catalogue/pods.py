@@ -19,25 +19,25 @@ LEASE_GAP_SECONDS = 25.0
 AWAY_SECONDS = 10.0
 
 
-def _pause(field: FaultContext) -> None:
-    containers.pause(field, *pod(field.primary))
+def _pause(context: FaultContext) -> None:
+    containers.pause(context, *pod(context.primary))
 
 
-def _kill(field: FaultContext) -> None:
-    containers.kill(field, *pod(field.primary))
+def _kill(context: FaultContext) -> None:
+    containers.kill(context, *pod(context.primary))
 
 
-def _kill_unwatched(field: FaultContext) -> None:
-    field.touched.add(field.standby)
-    field.frozen.add(field.standby)
-    processes.freeze_succession(field.container(field.standby))
-    _kill(field)
+def _kill_unwatched(context: FaultContext) -> None:
+    context.touched.add(context.standby)
+    context.frozen.add(context.standby)
+    processes.freeze_succession(context.container(context.standby))
+    _kill(context)
 
 
-def _stop(field: FaultContext) -> None:
+def _stop(context: FaultContext) -> None:
     """PostgreSQL first: Patroni needs its gateway to hand over."""
-    for name in pod(field.primary):
-        containers.stop(field, name)
+    for name in pod(context.primary):
+        containers.stop(context, name)
 
 
 FAULTS = (

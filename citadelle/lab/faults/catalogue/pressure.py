@@ -28,30 +28,30 @@ CHECKPOINT;
 DROP TABLE public.citadelle_bulk;"""
 
 
-def _saturate(field: FaultContext, containers: int = LOOPS, each: int = 1) -> None:
-    loop = Confined(field.image, labels=confined.labels(field.cluster, chaos="loop"))
+def _saturate(context: FaultContext, containers: int = LOOPS, each: int = 1) -> None:
+    loop = Confined(context.image, labels=confined.labels(context.cluster, chaos="loop"))
     for _ in range(containers * (os.cpu_count() or 1)):
         loop.spawn(
             "timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait"
         )
 
 
-def calm(field: FaultContext) -> None:
+def calm(context: FaultContext) -> None:
     """End every busy loop."""
-    engine.containers.remove(*engine.names("container", cluster=field.cluster.name, chaos="loop"))
+    engine.containers.remove(*engine.names("container", cluster=context.cluster.name, chaos="loop"))
 
 
-def _stutter(field: FaultContext) -> None:
-    container = field.container(field.primary)
-    _repeat(field, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS))
+def _stutter(context: FaultContext) -> None:
+    container = context.container(context.primary)
+    _repeat(context, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS))
 
 
-def _write(field: FaultContext) -> None:
-    topology, node = field.cluster.topology, field.primary
-    _repeat(field, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
+def _write(context: FaultContext) -> None:
+    topology, node = context.cluster.topology, context.primary
+    _repeat(context, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
 
 
-def _repeat(field: FaultContext, seconds: float, action: Callable[[], object]) -> None:
+def _repeat(context: FaultContext, seconds: float, action: Callable[[], object]) -> None:
     """Do something again and again beside the load, until the fault is undone."""
     over = threading.Event()
 
@@ -60,15 +60,15 @@ def _repeat(field: FaultContext, seconds: float, action: Callable[[], object]) -
             while not over.wait(seconds):
                 action()
         except CitadelleError as error:
-            field.notes.append(f"interrompu : {error}")
+            context.notes.append(f"interrompu : {error}")
 
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
-    field.endings += [over.set, thread.join]
+    context.endings += [over.set, thread.join]
 
 
-def _end(field: FaultContext) -> None:
-    for end in field.endings:
+def _end(context: FaultContext) -> None:
+    for end in context.endings:
         end()
 
 
@@ -88,7 +88,7 @@ FAULTS = (
         name="processeur-affame",
         title="Processeurs affamés",
         what="Dix-huit boucles sans fin par cœur, dans six conteneurs par cœur.",
-        inject=lambda field: _saturate(field, containers=6, each=3),
+        inject=lambda context: _saturate(context, containers=6, each=3),
         restore=calm,
         expectation="Pas de bascule, aucune session coupée.",
         hold_seconds=HOLD_SECONDS,

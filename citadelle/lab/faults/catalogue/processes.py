@@ -17,24 +17,24 @@ from citadelle.lab.faults.loads import IN_FLIGHT
 RESTART_SECONDS = 1.0
 
 
-def _kill_postgres(field: FaultContext) -> None:
-    processes.kill_postmaster(field.container(field.primary))
+def _kill_postgres(context: FaultContext) -> None:
+    processes.kill_postmaster(context.container(context.primary))
 
 
-def _kill_patroni(field: FaultContext) -> None:
-    field.touched.add(field.primary)
-    processes.kill_patroni(field.container(field.primary))
+def _kill_patroni(context: FaultContext) -> None:
+    context.touched.add(context.primary)
+    processes.kill_patroni(context.container(context.primary))
 
 
-def _orphan_postgres(field: FaultContext) -> None:
-    containers.stop_init(field, field.primary)
-    processes.kill_patroni(field.container(field.primary))
+def _orphan_postgres(context: FaultContext) -> None:
+    containers.stop_init(context, context.primary)
+    processes.kill_patroni(context.container(context.primary))
 
 
-def _freeze_patroni(field: FaultContext) -> None:
-    field.touched.add(field.primary)
-    field.frozen.add(field.primary)
-    processes.freeze_patroni(field.container(field.primary))
+def _freeze_patroni(context: FaultContext) -> None:
+    context.touched.add(context.primary)
+    context.frozen.add(context.primary)
+    processes.freeze_patroni(context.container(context.primary))
 
 
 FAULTS = (

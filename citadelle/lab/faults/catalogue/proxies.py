@@ -12,23 +12,23 @@ AWAY_SECONDS = 10.0
 RELOAD_SECONDS = 65.0
 
 
-def _kill_balancer(field: FaultContext) -> None:
+def _kill_balancer(context: FaultContext) -> None:
     """Kill the first: where clients go by preference."""
-    containers.kill(field, field.cluster.haproxy[0])
+    containers.kill(context, context.cluster.haproxy[0])
 
 
-def _reload_balancer(field: FaultContext) -> None:
-    processes.reload_haproxy(field.container(field.cluster.haproxy[0]))
+def _reload_balancer(context: FaultContext) -> None:
+    processes.reload_haproxy(context.container(context.cluster.haproxy[0]))
 
 
-def _kill_pooler(field: FaultContext) -> None:
-    containers.kill(field, field.cluster.pgbouncer[0])
+def _kill_pooler(context: FaultContext) -> None:
+    containers.kill(context, context.cluster.pgbouncer[0])
 
 
-def _crash_gateway(field: FaultContext) -> None:
-    gateway = containers.pod(field.primary)[1]
-    field.touched.add(gateway)
-    processes.crash_haproxy(field.container(gateway), str(UID[Role.GATEWAY]))
+def _crash_gateway(context: FaultContext) -> None:
+    gateway = containers.pod(context.primary)[1]
+    context.touched.add(gateway)
+    processes.crash_haproxy(context.container(gateway), str(UID[Role.GATEWAY]))
 
 
 FAULTS = (

@@ -23,28 +23,32 @@ FROM generate_series(1, 2048) AS n"""
 LOAD_SECONDS = 900
 
 
-def _lose_wal(field: FaultContext) -> None:
+def _lose_wal(context: FaultContext) -> None:
     def ask(sql: str) -> str:
-        return postgres.run_sql(field.cluster.topology, primary, sql, seconds=LOAD_SECONDS).strip()
+        return postgres.run_sql(
+            context.cluster.topology, primary, sql, seconds=LOAD_SECONDS
+        ).strip()
 
-    primary = field.primary
-    containers.kill(field, field.standby)
+    primary = context.primary
+    containers.kill(context, context.standby)
     needed = ask("SELECT pg_walfile_name(pg_current_wal_lsn())")
     ask(SEGMENTS)
-    if field.cluster.topology.backup:
-        backups.flush(field.cluster)
-    drop = f"\\set node {field.standby}\n\\set needed {needed}{DROP_SLOTS}"
+    if context.cluster.topology.backup:
+        backups.flush(context.cluster)
+    drop = f"\\set node {context.standby}\n\\set needed {needed}{DROP_SLOTS}"
     wait_until(lambda: None if ask(drop) == "0" else needed, "WAL recyclé", REBUILD_SECONDS)
 
 
-def _damage(field: FaultContext) -> None:
-    containers.kill(field, field.standby)
-    data_volumes.within(field.cluster, field.standby, f"rm {data_volumes.PGDATA}/global/pg_control")
+def _damage(context: FaultContext) -> None:
+    containers.kill(context, context.standby)
+    data_volumes.within(
+        context.cluster, context.standby, f"rm {data_volumes.PGDATA}/global/pg_control"
+    )
 
 
-def _kill_after_load(field: FaultContext) -> None:
-    postgres.run_sql(field.cluster.topology, field.primary, LOAD, seconds=LOAD_SECONDS)
-    containers.kill(field, *containers.pod(field.primary))
+def _kill_after_load(context: FaultContext) -> None:
+    postgres.run_sql(context.cluster.topology, context.primary, LOAD, seconds=LOAD_SECONDS)
+    containers.kill(context, *containers.pod(context.primary))
 
 
 FAULTS = (

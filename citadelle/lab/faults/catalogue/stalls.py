@@ -33,57 +33,57 @@ READ = f"BEGIN; LOCK {TABLE} IN ACCESS SHARE MODE; SELECT pg_sleep(240)"
 LOCKS = "SELECT granted FROM pg_locks WHERE relation = to_regclass('public.citadelle_report')"
 
 
-def _in_background(field: FaultContext, node: str, sql: str) -> None:
-    argv = (*postgres.psql_argv(field.cluster.topology), f"--command={sql}")
-    engine.spawn(field.container(node), *argv)
+def _in_background(context: FaultContext, node: str, sql: str) -> None:
+    argv = (*postgres.psql_argv(context.cluster.topology), f"--command={sql}")
+    engine.spawn(context.container(node), *argv)
 
 
-def _block_wal(field: FaultContext) -> None:
-    field.touched.add(field.primary)
-    names = postgres.run_sql(field.cluster.topology, field.primary, NEXT).split()
+def _block_wal(context: FaultContext) -> None:
+    context.touched.add(context.primary)
+    names = postgres.run_sql(context.cluster.topology, context.primary, NEXT).split()
     paths = (f"{PGDATA}/pg_wal/{name}" for name in names)
-    engine.execute(field.container(field.primary), *LEASE_HOLDER, LEASE, *paths)
-    _in_background(field, field.primary, "SELECT pg_switch_wal()")
+    engine.execute(context.container(context.primary), *LEASE_HOLDER, LEASE, *paths)
+    _in_background(context, context.primary, "SELECT pg_switch_wal()")
 
 
-def _freeze_postmaster(field: FaultContext) -> None:
-    field.touched.add(field.primary)
+def _freeze_postmaster(context: FaultContext) -> None:
+    context.touched.add(context.primary)
     script = processes.POSTMASTER.replace("KILL", "STOP")
-    engine.execute(field.container(field.primary), "sh", "-c", script)
+    engine.execute(context.container(context.primary), "sh", "-c", script)
 
 
-def _freeze_gateway(field: FaultContext) -> None:
-    containers.pause(field, f"{field.primary}-gw")
+def _freeze_gateway(context: FaultContext) -> None:
+    containers.pause(context, f"{context.primary}-gw")
 
 
-def unblock(field: FaultContext) -> None:
+def unblock(context: FaultContext) -> None:
     """End the leases, and wake PostgreSQL."""
-    for container in map(field.container, sorted(field.touched)):
+    for container in map(context.container, sorted(context.touched)):
         processes.each(container, f"^{' '.join(LEASE_HOLDER)}", "kill", needed=False)
         processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
 
 
-def hold_replay(field: FaultContext) -> None:
+def hold_replay(context: FaultContext) -> None:
     """Have a reader of the synchronous standby keep a lock that replay waits for."""
-    topology = field.cluster.topology
+    topology = context.cluster.topology
 
     def until(sql: str, wanted: str) -> None:
         def missing() -> str | None:
-            return None if wanted in postgres.run_sql(topology, field.standby, sql) else sql
+            return None if wanted in postgres.run_sql(topology, context.standby, sql) else sql
 
         wait_until(missing, "Rejeu retenu par un lecteur", READY_SECONDS)
 
-    postgres.run_sql(topology, field.primary, f"CREATE TABLE IF NOT EXISTS {TABLE} ()")
+    postgres.run_sql(topology, context.primary, f"CREATE TABLE IF NOT EXISTS {TABLE} ()")
     until(f"SELECT to_regclass('{TABLE}') IS NOT NULL", "t")
-    _in_background(field, field.standby, READ)
+    _in_background(context, context.standby, READ)
     until(LOCKS, "t")
-    postgres.run_sql(topology, field.primary, f"DROP TABLE {TABLE}")
+    postgres.run_sql(topology, context.primary, f"DROP TABLE {TABLE}")
     until(LOCKS, "f")
 
 
-def _kill_behind_reader(field: FaultContext) -> None:
-    hold_replay(field)
-    containers.kill(field, *containers.pod(field.primary))
+def _kill_behind_reader(context: FaultContext) -> None:
+    hold_replay(context)
+    containers.kill(context, *containers.pod(context.primary))
 
 
 STALLS = (

@@ -17,26 +17,26 @@ FULL_BYTES = 16 * 1024 * 1024 - 1
 FULL_SECONDS = 10.0
 
 
-def _wipe(field: FaultContext) -> None:
-    containers.kill(field, field.standby)
-    volumes.wipe(field.cluster, field.standby, DATA, UID[Role.PG])
+def _wipe(context: FaultContext) -> None:
+    containers.kill(context, context.standby)
+    volumes.wipe(context.cluster, context.standby, DATA, UID[Role.PG])
 
 
-def _fill(field: FaultContext) -> None:
-    field.limited.add(field.primary)
-    processes.limit_files(field.container(field.primary), FULL_BYTES)
+def _fill(context: FaultContext) -> None:
+    context.limited.add(context.primary)
+    processes.limit_files(context.container(context.primary), FULL_BYTES)
     try:
-        postgres.run_sql(field.cluster.topology, field.primary, "SELECT pg_switch_wal();")
+        postgres.run_sql(context.cluster.topology, context.primary, "SELECT pg_switch_wal();")
     except CitadelleError:
         return
     raise CitadelleError("Le WAL a pu grandir : le disque plein n'a pas été imité.")
 
 
-def free(field: FaultContext) -> None:
+def free(context: FaultContext) -> None:
     """Let PostgreSQL's processes write files of any size again, where they run."""
-    for node in sorted(field.limited):
-        if containers.state(field, node).running:
-            processes.limit_files(field.container(node), None)
+    for node in sorted(context.limited):
+        if containers.state(context, node).running:
+            processes.limit_files(context.container(node), None)
 
 
 FAULTS = (

@@ -29,9 +29,9 @@ def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
 def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
     """What an operator stopped on purpose stays stopped."""
     engine = chaos_lab.Engine(pg1="exited", pg2="exited").install(monkeypatch)
-    field = chaos_lab.field()
-    field.touched = {"pg2"}
-    containers.revive(field)
+    context = chaos_lab.context()
+    context.touched = {"pg2"}
+    containers.revive(context)
 
     assert engine.verbs() == [("start", "pg2")]
 
@@ -39,11 +39,11 @@ def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_touched_before_it_is_killed(engine: chaos_lab.Engine) -> None:
     """The engine may have killed one of two before it failed."""
     engine.refused = ("kill",)
-    field = chaos_lab.field()
+    context = chaos_lab.context()
     with pytest.raises(CitadelleError):
-        containers.kill(field, *containers.pod("pg1"))
+        containers.kill(context, *containers.pod("pg1"))
 
-    assert field.touched == {"pg1", "pg1-gw"}
+    assert context.touched == {"pg1", "pg1-gw"}
 
 
 def test_gateways_wake_before_postgresql() -> None:
@@ -95,10 +95,10 @@ def quorum(monkeypatch: pytest.MonkeyPatch) -> type[Quorum]:
 
 
 def lost(node: str) -> Any:  # noqa: ANN401  # a Field
-    """Return a field on which one member lost its data."""
-    field = chaos_lab.field()
-    field.wiped = {node}
-    return field
+    """Return a context on which one member lost its data."""
+    context = chaos_lab.context()
+    context.wiped = {node}
+    return context
 
 
 def test_a_member_with_data_is_not_replaced(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:

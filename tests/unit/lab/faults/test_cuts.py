@@ -67,16 +67,16 @@ def test_one_way(network: str) -> None:
 def test_remembered_before_it_is_made(engine: chaos_lab.Engine) -> None:
     """A cut that fails half way is healed too."""
     engine.refused = ("run",)
-    field = chaos_lab.field()
+    context = chaos_lab.context()
 
     with pytest.raises(CitadelleError):
-        cuts.apply(field, "pg1", TABLES["etcd"])
-    assert field.cut == {"pg1"}
+        cuts.apply(context, "pg1", TABLES["etcd"])
+    assert context.cut == {"pg1"}
 
 
 def test_the_helper_has_one_right(engine: chaos_lab.Engine) -> None:
     """In the pod's network, with NET_ADMIN alone; the component gets nothing."""
-    cuts.apply(chaos_lab.field(), "pg1", TABLES["etcd"])
+    cuts.apply(chaos_lab.context(), "pg1", TABLES["etcd"])
     argv = engine.commands[0]
     network = f"--network=container:{CLUSTER.topology.container('pg1-net')}"
 
@@ -92,14 +92,14 @@ def test_a_line_of_invoke_wan_is_left_alone(
     engine.lines["wan"] = [line.name(CLUSTER.topology, "pg2")]
 
     with pytest.raises(CitadelleError, match="invoke wan --off"):
-        cuts.slow(chaos_lab.field(), "pg2", "pg1")
+        cuts.slow(chaos_lab.context(), "pg2", "pg1")
     assert not any("--detach" in argv for argv in engine.commands)
 
 
 def test_netem_delays_what_leaves_for_the_primary(engine: chaos_lab.Engine) -> None:
     """In a class of our own, by the kernel."""
     engine.said["addr"] = addresses("pg2")
-    cuts.slow(chaos_lab.field(), "pg2", "pg1")
+    cuts.slow(chaos_lab.context(), "pg2", "pg1")
     batch = engine.inputs[-1]
 
     assert "netem limit 20000 delay 100000us 20000us" in batch
@@ -123,11 +123,11 @@ def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
     engine.said["qdisc"] = json.dumps(
         [{"dev": "eth7", "handle": "c4a:"}, {"dev": "eth8", "handle": "c17:"}]
     )
-    field = chaos_lab.field()
-    field.cut = {"pg1", "etcd2"}
-    cuts.heal(field)
+    context = chaos_lab.context()
+    context.cut = {"pg1", "etcd2"}
+    cuts.heal(context)
 
-    assert engine.inputs.count(cuts.CLEAR) == len(field.cut)
+    assert engine.inputs.count(cuts.CLEAR) == len(context.cut)
     assert engine.inputs[-1] == "qdisc del dev eth7 root\n"
     assert not any(
         f"-{node}" in word for argv in engine.commands for word in argv for node in PG[1:]
@@ -137,8 +137,8 @@ def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
 def test_a_dead_container_has_no_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its namespace is gone, and the rules with it."""
     engine = chaos_lab.Engine(haproxy1="exited").install(monkeypatch)
-    field = chaos_lab.field()
-    field.cut = {"haproxy1"}
-    cuts.heal(field)
+    context = chaos_lab.context()
+    context.cut = {"haproxy1"}
+    cuts.heal(context)
 
     assert engine.commands == []

@@ -63,9 +63,9 @@ def test_primary_that_gets_its_place_back() -> None:
 
 def test_one_server_through_several_entrances() -> None:
     """The same primary, asked itself and by a load balancer, is one."""
-    entrance = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
+    endpoint = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
 
-    assert judged(OLD, entrance, LATE).violation_count == 0
+    assert judged(OLD, endpoint, LATE).violation_count == 0
 
 
 @pytest.mark.parametrize("outcome", [o for o in Answer if o is not Answer.ACKNOWLEDGED])
@@ -84,9 +84,9 @@ def test_a_promotion_is_seen() -> None:
 
 def test_one_primary_throughout_is_no_promotion() -> None:
     """Whoever asks, and however many others say no."""
-    entrance = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
+    endpoint = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
 
-    assert not judged(OLD, entrance, LATE, Sample("pg2", 0.0, 0.1, Answer.REFUSED)).promoted
+    assert not judged(OLD, endpoint, LATE, Sample("pg2", 0.0, 0.1, Answer.REFUSED)).promoted
 
 
 def test_the_count_of_attempts() -> None:

@@ -22,7 +22,7 @@ from tests.unit import factory
 def test_loads_that_do_not_write_yet(
     tmp_path: Path, pooled: int, direct: int, unheard: list[str]
 ) -> None:
-    """Each by its own entrance: one that writes says nothing of the other."""
+    """Each by its own endpoint: one that writes says nothing of the other."""
     sides = [Load(LoadPlan(threads=1), Ledger(tmp_path, 1)) for _ in range(2)]
     for load, writes in zip(sides, (pooled, direct), strict=True):
         load.recorder.acknowledged = writes

@@ -11,7 +11,7 @@ from citadelle.lab.faults import outcome, report
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.judge import Answer
-from citadelle.lab.faults.outcome import Entrance, Sight
+from citadelle.lab.faults.outcome import EndpointStats, ProbeStats
 from citadelle.lab.faults.summary import lines
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET, SEEN
@@ -33,8 +33,11 @@ BAD = {
     "aucune écriture": ({"pooled": NOTHING}, "aucune écriture acquittée (pooler)"),
     "aucune en direct": ({"direct": NOTHING}, "aucune écriture acquittée (direct)"),
     "erreurs": ({"fault": TARGET, "pooled": replace(QUIET, errors={"x": 3})}, "3 erreurs"),
-    "deux primaires": ({"watch": Sight(9, 9, 1, ("pg1 après pg2",))}, "deux primaires (1 fois)"),
-    "veilleur aveugle": ({"watch": Sight(9, 0, 0)}, "n'a vu aucune écriture"),
+    "deux primaires": (
+        {"watch": ProbeStats(9, 9, 1, ("pg1 après pg2",))},
+        "deux primaires (1 fois)",
+    ),
+    "veilleur aveugle": ({"watch": ProbeStats(9, 0, 0)}, "n'a vu aucune écriture"),
     "sans promotion": ({"fault": PROMOTES}, "aucun primaire n'a été promu"),
     "promotion": ({"fault": STAYS, "watch": PROMOTED}, "alors que rien ne devait l'être"),
     "sans coupure": ({"fault": STOPS}, "0,2 s sans écriture (au moins 1 s attendues)"),
@@ -133,16 +136,18 @@ def test_direct_errors_are_no_problem() -> None:
 
 def test_from_a_load() -> None:
     """Errors by class, lost and phantom, the longest gap."""
-    found = outcome.entrance(chaos_lab.result(lost=1, phantom=2, gap=3.0, errors={"57P01": 4}))
+    found = outcome.endpoint_stats(
+        chaos_lab.result(lost=1, phantom=2, gap=3.0, errors={"57P01": 4})
+    )
 
-    assert found == Entrance(1, 2, 0, 1000, 3.0, {"requête : 57P01": 4})
+    assert found == EndpointStats(1, 2, 0, 1000, 3.0, {"requête : 57P01": 4})
 
 
 def test_from_a_load_that_wrote_nothing() -> None:
     """It has no gap: the whole run without a write is not one that some target may bound."""
     result = replace(chaos_lab.result(gap=3.0), writes=0)
 
-    assert outcome.entrance(result) == Entrance(0, 0, 0, 0, None)
+    assert outcome.endpoint_stats(result) == EndpointStats(0, 0, 0, 0, None)
 
 
 def test_a_load_without_a_write_in_one_run_of_many() -> None:

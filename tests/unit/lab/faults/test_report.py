@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
-from citadelle.lab.faults import chart, command, outcome, report, watch
-from citadelle.lab.faults.outcome import Sight
+from citadelle.lab.faults import command, outcome, report, watch
+from citadelle.lab.faults.outcome import ProbeStats
 from citadelle.lab.faults.summary import headlines, lines
+from citadelle.lab.report import chart
 from citadelle.model.topology import Topology
 from tests.unit import chaos_lab, factory
 from tests.unit.chaos_lab import QUIET
@@ -58,7 +59,7 @@ HEADLINES = {
         ("✘ 3 écritures acquittées perdues ou fantôme.", KEPT[1]),
     ),
     "deux primaires": (
-        {"watch": Sight(9, 9, 4, ("pg1 après pg2",))},
+        {"watch": ProbeStats(9, 9, 4, ("pg1 après pg2",))},
         (KEPT[0], "✘ 4 fois deux primaires à la fois."),
     ),
     "non comparé": (
@@ -78,7 +79,7 @@ HEADLINES = {
         ),
     ),
     "veilleur sans écriture": (
-        {"watch": Sight(9, 0, 0)},
+        {"watch": ProbeStats(9, 0, 0)},
         (KEPT[0], "✘ Non vérifié : veilleur aveugle dans 1 essais sur 2."),
     ),
     "ancien primaire pas atteint": (
@@ -108,7 +109,7 @@ def test_headlines_of_nothing() -> None:
 
 def test_cells_of_what_is_not_known(tmp_path: Path) -> None:
     """Neither a zero nor « non »: in the page and at the operator's terminal."""
-    unknown = chaos_lab.outcome(pooled=replace(QUIET, unknown="muet"), watch=Sight(9, 0, 0))
+    unknown = chaos_lab.outcome(pooled=replace(QUIET, unknown="muet"), watch=ProbeStats(9, 0, 0))
     page = report.write(CLUSTER.topology, [unknown], tmp_path).read_text()
 
     assert len(re.findall(r'<td class="n ko"[^>]*>\?', page)) == 3
@@ -140,20 +141,19 @@ def test_no_secret_in_the_reports(tmp_path: Path) -> None:
     ],
     ids=["tenue", "dépassée", "sans cible"],
 )
-def test_bars(changes: dict[str, Any], css: str) -> None:
+def test_bars(changes: dict[str, Any], css: str, tmp_path: Path) -> None:
     """A colour says whether the target is met."""
-    (bar,) = chart.draw(lines([chaos_lab.outcome(**{"fault": TARGET, **changes})])).bars
+    runs = [chaos_lab.outcome(**{"fault": TARGET, **changes})]
+    page = report.write(CLUSTER.topology, runs, tmp_path).read_text()
 
-    assert bar.css == css
+    assert re.findall(r'<rect class="(\w+)"', page) == [css]
 
 
 def test_bars_share_a_scale() -> None:
     """A bar that reaches its target's line ends on it, within the drawing."""
-    slow = chaos_lab.fault(name="lente", max_gap_seconds=25)
-    found = [chaos_lab.outcome(fault=slow, pooled=replace(QUIET, gap=25.0)), *gaps(2.5)]
-    bars = chart.draw(lines(found)).bars
+    bars, _ = chart.bars([("lente", 25.0, 25), ("essai", 2.5, 4)])
 
-    assert bars[0].width == bars[0].target == chart.WIDTH - chart.LEFT - chart.RIGHT
+    assert bars[0].width == bars[0].target == chart.WIDTH - chart.BARS_LEFT - chart.BARS_RIGHT
     assert bars[1].width == pytest.approx(bars[0].width / 10, abs=0.1)
 
 

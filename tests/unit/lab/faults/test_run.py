@@ -41,7 +41,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 def raising(error: BaseException) -> Callable[[FaultContext], None]:
     """Return an action that fails."""
 
-    def action(_field: FaultContext) -> None:
+    def action(_context: FaultContext) -> None:
         raise error
 
     return action
@@ -53,7 +53,7 @@ def test_unhealthy_before_provokes_nothing() -> None:
     fault = chaos_lab.fault(inject=lab.note("panne"), restore=lab.note("remise"))
 
     with pytest.raises(CitadelleError, match="etcd2 ne répond pas"):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert set(lab.journal) == {"sain ?"}
 
 
@@ -65,7 +65,7 @@ def test_no_acknowledged_write_before_provokes_nothing(monkeypatch: pytest.Monke
     fault = chaos_lab.fault(inject=lab.note("panne"))
 
     with pytest.raises(CitadelleError, match="Veilleur"):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert "panne" not in lab.journal
 
 
@@ -78,7 +78,7 @@ def test_blind_probe_provokes_nothing(monkeypatch: pytest.MonkeyPatch, blind: st
     fault = chaos_lab.fault(inject=lab.note("panne"))
 
     with pytest.raises(CitadelleError, match=f"{blind} : aucune réponse au veilleur"):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert "panne" not in lab.journal
 
 
@@ -90,7 +90,7 @@ def test_a_load_that_does_not_write_provokes_nothing(monkeypatch: pytest.MonkeyP
     fault = chaos_lab.fault(inject=lab.note("panne"))
 
     with pytest.raises(CitadelleError, match=r"Charges à l'œuvre.*écriture acquittée \(pooler\)"):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert "panne" not in lab.journal
 
 
@@ -99,7 +99,7 @@ def test_restored_when_the_injection_fails() -> None:
     lab = Lab([])
     broken = raising(CitadelleError("le moteur refuse"))
     fault = chaos_lab.fault(inject=broken, restore=lab.note("remise"))
-    found = run.once(fault, chaos_lab.field(), lab.tools())
+    found = run.once(fault, chaos_lab.context(), lab.tools())
 
     assert "remise" in lab.journal
     assert found.problems() == ["injection : le moteur refuse"]
@@ -112,7 +112,7 @@ def test_restored_when_the_wait_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     fault = chaos_lab.fault(inject=lab.note("panne"), restore=lab.note("remise"))
 
     with pytest.raises(ZeroDivisionError):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert lab.journal == ["sain ?", "veilleur", "charges", "panne", "remise", *STEPS[-2:]]
 
 
@@ -127,7 +127,7 @@ def test_restored_on_interrupt() -> None:
     fault = chaos_lab.fault(inject=raising(KeyboardInterrupt()), restore=lab.note("remise"))
 
     with pytest.raises(KeyboardInterrupt):
-        run.once(fault, chaos_lab.field(), lab.tools())
+        run.once(fault, chaos_lab.context(), lab.tools())
     assert "remise" in lab.journal
 
 
@@ -136,11 +136,11 @@ def test_restore_is_not_interrupted(number: signal.Signals) -> None:
     """A second Ctrl-C must not leave a pod cut from its cluster."""
     lab = Lab([])
 
-    def restore(_field: FaultContext) -> None:
+    def restore(_context: FaultContext) -> None:
         os.kill(os.getpid(), number)
         lab.journal.append("remise")
 
-    run.once(chaos_lab.fault(restore=restore), chaos_lab.field(), lab.tools())
+    run.once(chaos_lab.fault(restore=restore), chaos_lab.context(), lab.tools())
 
     assert "remise" in lab.journal
 
@@ -150,7 +150,7 @@ def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(cleanup, "everything", lambda _cluster: ["pg1 : absent"])
     lab = Lab([])
     fault = chaos_lab.fault(restore=raising(CitadelleError("pg1 ne repart pas")))
-    found = run.once(fault, chaos_lab.field(), lab.tools())
+    found = run.once(fault, chaos_lab.context(), lab.tools())
 
     assert found.problems() == ["remise en état : pg1 ne repart pas", "pg1 : absent"]
 
@@ -158,7 +158,7 @@ def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPat
 def test_health_that_does_not_come_back() -> None:
     """The deadline is the fault's own; the last state is in the report."""
     lab = Lab([], ["pg2 ne réplique pas (starting)"])
-    found = run.once(chaos_lab.fault(deadline_seconds=0.01), chaos_lab.field(), lab.tools())
+    found = run.once(chaos_lab.fault(deadline_seconds=0.01), chaos_lab.context(), lab.tools())
 
     assert found.health_seconds is None
     assert "pg2 ne réplique pas" in found.problems()[0]
@@ -175,14 +175,14 @@ def test_held_beyond_the_lease() -> None:
 def test_an_explicit_duration() -> None:
     """`--duration` holds every fault as long."""
     lab = Lab([])
-    found = run.once(chaos_lab.fault(hold_seconds=3600), chaos_lab.field(), lab.tools(), 0.01)
+    found = run.once(chaos_lab.fault(hold_seconds=3600), chaos_lab.context(), lab.tools(), 0.01)
 
     assert 0.01 <= found.held_seconds < 60
 
 
 def test_an_injection_that_does_nothing() -> None:
     """Where a promotion is certain, none seen is a failure: the fault was not provoked."""
-    found = run.once(chaos_lab.fault(promotes=True), chaos_lab.field(), Lab([]).tools())
+    found = run.once(chaos_lab.fault(promotes=True), chaos_lab.context(), Lab([]).tools())
 
     assert found.problems() == ["la panne n'a pas eu lieu : aucun primaire n'a été promu"]
 
@@ -193,17 +193,17 @@ def test_a_promotion_of_the_judge_is_told() -> None:
     promotion = lab.seen(Sample("pg2", 99, 99.1, Answer.ACKNOWLEDGED, "pg2", 2))
     fault = chaos_lab.fault(promotes=True, inject=promotion)
 
-    assert run.once(fault, chaos_lab.field(), lab.tools()).problems() == []
+    assert run.once(fault, chaos_lab.context(), lab.tools()).problems() == []
 
 
 @pytest.mark.parametrize("name", ["", "pg1"])
 def test_the_old_primary(name: str) -> None:
     """As the fault knew it; nobody asks for it when it did not."""
-    field = chaos_lab.field()
+    context = chaos_lab.context()
     if name:
-        vars(field)["primary"] = name
+        vars(context)["primary"] = name
 
-    assert run.once(chaos_lab.fault(), field, Lab([]).tools()).old_primary == name
+    assert run.once(chaos_lab.fault(), context, Lab([]).tools()).old_primary == name
 
 
 def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,7 +213,7 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
     silent = lab.seen(Sample("pg1", 0, 0.1, Answer.SILENT))
     monkeypatch.setattr(run, "let_pass", lambda _s, what: silent() if "Panne" in what else None)
     fault = chaos_lab.fault(inject=refused, restore=refused)
-    found = run.once(fault, chaos_lab.field(), lab.tools())
+    found = run.once(fault, chaos_lab.context(), lab.tools())
 
     assert {
         probe: {k: v for k, v in seen.items() if v} for probe, seen in found.watch.during.items()
@@ -224,7 +224,7 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_cut_short_it_promises_nothing(hold: float, promotes: bool | None) -> None:
     """`--duration` below a fault's own: the lease may not have ended."""
     fault = chaos_lab.fault(promotes=True, min_gap_seconds=1, watched=True, hold_seconds=0.02)
-    judged = run.once(fault, chaos_lab.field(), Lab([]).tools(), hold).fault
+    judged = run.once(fault, chaos_lab.context(), Lab([]).tools(), hold).fault
 
     assert judged.promotes is promotes
     assert (judged.min_gap_seconds is None) == (promotes is None)

@@ -5,17 +5,19 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 from xml.etree import ElementTree
 
 import pytest
 
 from citadelle.base import release
-from citadelle.lab.load import chart, live, report
+from citadelle.lab.load import live, report
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.recorder import Snapshot
 from citadelle.lab.load.result import ErrorClass, Gap, Mark, Result, Second
 from citadelle.lab.load.verdict import Verdict, Writer
+from citadelle.lab.report import chart
 from tests.unit import factory
 from tests.unit.stress_lab import result
 
@@ -47,7 +49,8 @@ def full(**changes: Any) -> Result:  # noqa: ANN401  # passed on
 
 def page(found: Result) -> str:
     """Return the HTML page."""
-    return report.page(found, TOPOLOGY)
+    with TemporaryDirectory() as folder:
+        return report.write(found, TOPOLOGY, Path(folder)).read_text(encoding="utf-8")
 
 
 def svg(found: Result) -> ElementTree.Element:
@@ -100,7 +103,7 @@ def test_marks_are_vertical_lines() -> None:
 
 def test_outage_breaks_the_latency_line() -> None:
     """It is not joined over, as if somebody had been answered."""
-    drawn = chart.draw(full())
+    drawn = chart.timeline(full())
 
     assert [len(line.stretches) for line in drawn.panels[2].lines] == [2, 2, 2]
     assert [len(line.stretches) for line in drawn.panels[0].lines] == [1]
@@ -108,7 +111,7 @@ def test_outage_breaks_the_latency_line() -> None:
 
 def test_cut_second_is_not_drawn_as_an_outage() -> None:
     """A rate needs a whole second; the end of the run left a part of one."""
-    line = chart.draw(full(seconds=seconds(11), duration_seconds=10.4)).panels[0].lines[0]
+    line = chart.timeline(full(seconds=seconds(11), duration_seconds=10.4)).panels[0].lines[0]
 
     assert len(line.stretches[0].split()) == 10
 
@@ -117,7 +120,7 @@ def test_long_run_is_drawn_in_bounded_detail() -> None:
     """A day on one page; a single bad second still shows as the worst of its column."""
     day = list(seconds(86_400))
     day[50_000] = Second(50_000, 1, 0, 2.0, 20.0, 9000.0)
-    drawn = chart.draw(full(seconds=tuple(day), duration_seconds=86_400.0))
+    drawn = chart.timeline(full(seconds=tuple(day), duration_seconds=86_400.0))
     _, _, maximum = drawn.panels[2].lines
     points = maximum.stretches[0].split()
     heights = [float(point.split(",")[1]) for point in points]
@@ -187,6 +190,6 @@ def test_gap_is_shaded() -> None:
     """From its start, as wide as it lasted."""
     width = chart.WIDTH - chart.LEFT - chart.RIGHT
 
-    assert chart.draw(full(longest_gap=Gap(4.0, 2.0))).gap == pytest.approx(
+    assert chart.timeline(full(longest_gap=Gap(4.0, 2.0))).gap == pytest.approx(
         (chart.LEFT + width * 0.4, width * 0.2), abs=0.2
     )

@@ -14,11 +14,11 @@ from citadelle.lab.load.ledger import RECORD, Entry, WriteOutcome
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Gap
 from citadelle.lab.load.verdict import compare
-from citadelle.lab.load.worker import Client
+from citadelle.lab.load.worker import LedgerClient
 from tests.unit import stress_lab
 from tests.unit.stress_lab import LOST, Clock, Cluster, fail
 
-Make = Callable[[LoadPlan, Cluster], Client]
+Make = Callable[[LoadPlan, Cluster], LedgerClient]
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def make(tmp_path: Path) -> Iterator[Make]:
     """Make a client whose book is closed at the end."""
     with contextlib.ExitStack() as stack:
 
-        def made(plan: LoadPlan, cluster: Cluster) -> Client:
+        def made(plan: LoadPlan, cluster: Cluster) -> LedgerClient:
             found = stress_lab.client(plan, cluster, tmp_path)
             stack.callback(found.book.close)
             return found
@@ -38,13 +38,13 @@ def answer() -> None:
     """Let a request succeed."""
 
 
-def entries(worker: Client, directory: Path) -> list[Entry]:
+def entries(worker: LedgerClient, directory: Path) -> list[Entry]:
     """Return what the client wrote in its book."""
     worker.book.close()
     return [Entry._make(r) for r in RECORD.iter_unpack((directory / "book").read_bytes())]
 
 
-def run(worker: Client, requests: int) -> None:
+def run(worker: LedgerClient, requests: int) -> None:
     """Let it make that many requests, each due when the one before has ended."""
     for _ in range(requests):
         worker.request(worker.pace.clock())

@@ -7,11 +7,14 @@ import json
 import re
 from datetime import UTC, datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from xml.etree import ElementTree
 
 import pytest
 from rich.console import Console
 
+from citadelle.base.numbers import size
+from citadelle.lab.report import writer
 from citadelle.lab.wire import picture, report
 from citadelle.lab.wire.summary import WATCHED
 from citadelle.lab.wire.verdict import Result
@@ -40,7 +43,10 @@ def refuted(tmp_path_factory: pytest.TempPathFactory) -> Result:
 
 def html(result: Result) -> str:
     """Return the page."""
-    return report.page(result, STEPS, VERSIONS, DATE)
+    with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(writer, "now", lambda: DATE)
+        report.write(result, STEPS, Path(folder), VERSIONS)
+        return Path(folder, "wire.html").read_text(encoding="utf-8")
 
 
 def text(result: Result) -> str:
@@ -200,4 +206,4 @@ def test_json_has_stable_keys(refuted: Result) -> None:
 )
 def test_sizes_are_readable(count: int, shown: str) -> None:
     """Decimal units and comma."""
-    assert report.size(count) == shown
+    assert size(count) == shown

@@ -1,4 +1,4 @@
-"""The time line as shapes: throughput, errors, latency, marks; drawn by the HTML template."""
+"""Compute the geometry of the charts that the HTML templates draw as SVG, in pixels."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from citadelle.base.numbers import count, duration
+from citadelle.base.numbers import amount, count, duration
 from citadelle.lab.load.result import Result, Second
 
 WIDTH, LEFT, RIGHT, HEIGHT = 920, 64, 40, 170
-# More columns than this are not seen, on paper or on a screen.
+# A timeline has at most this many columns, because more cannot be told apart.
 COLUMNS = 800
-# Steps that a time axis may have, in seconds; about TICKS of them are shown.
-STEPS = (1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 86400)
-TICKS = 9
+# The margins of a bar chart (names on the left, figures on the right), and the height of a row.
+BARS_LEFT, BARS_RIGHT, BAR_PITCH = 220, 80, 26
+# The steps that an axis may use, in seconds, and about how many of them it shows.
+TIMELINE_AXIS = (1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21600, 86400), 9
+BARS_AXIS = (0.5, 1, 2, 5, 10, 20, 30, 60, 120), 8
 
 
 @dataclass(frozen=True)
@@ -44,7 +46,7 @@ class Panel:
 
 
 @dataclass(frozen=True)
-class Chart:
+class Timeline:
     """The panels, and what they share: time, marks, the longest gap (x and width)."""
 
     panels: tuple[Panel, ...]
@@ -65,25 +67,64 @@ class Column:
     maximum: float | None
 
 
-def draw(result: Result) -> Chart:
-    """Return the chart of a run."""
+@dataclass(frozen=True)
+class Bar:
+    """The write gap of one fault, and the position of its target; ``css`` says if it is met."""
+
+    name: str
+    y: int
+    width: float
+    label: str
+    target: float | None
+    css: str
+
+
+def bars(rows: Sequence[tuple[str, float | None, float | None]]) -> tuple[list[Bar], list[Tick]]:
+    """Return the bars and the axis for (name, gap, target) rows; a gap of None draws no bar."""
+    span = max([1.0, *(value for _, *values in rows for value in values if value)])
+    x = _scale(span, 0, WIDTH - BARS_LEFT - BARS_RIGHT)
+    found = []
+    for row, (name, gap, target) in enumerate(rows):
+        missed = gap is None or (target is not None and gap > target)
+        css = "ko" if missed else "ok" if target is not None else "free"
+        target_x = None if target is None else x(target)
+        found.append(Bar(name, row * BAR_PITCH, x(gap or 0), amount(gap), target_x, css))
+    return found, [Tick(x(at), _label(at)) for at in _axis(span, *BARS_AXIS)]
+
+
+def timeline(result: Result) -> Timeline:
+    """Return the throughput, the errors and the latency of a load over time."""
     columns = list(_columns(result.seconds))
     # A rate over a second that the end of the run cut short would look like an outage.
     whole = [second for second in result.seconds if second.at + 1 <= result.duration_seconds]
     span = max([1.0, result.duration_seconds, *(mark.at for mark in result.marks)])
-    x = _scale(span)
+    x = _scale(span, LEFT, WIDTH - LEFT - RIGHT)
+    answered = [(x(c.at), c.answered) for c in _columns(whole)]
+    errors = [(x(c.at), c.errors) for c in columns]
     gap = result.longest_gap
-    return Chart(
-        panels=(_throughput(list(_columns(whole)), x), _errors(columns, x), _latency(columns, x)),
-        time=tuple(_time(span, x)),
+    return Timeline(
+        panels=(
+            _rate("Requêtes réussies par seconde", "ok", "réussies", answered),
+            _rate("Erreurs vues par l'application, par seconde", "ko", "erreurs", errors),
+            _latency(columns, x),
+        ),
+        time=tuple(Tick(x(at), duration(at)) for at in _axis(span, *TIMELINE_AXIS)),
         marks=tuple(Tick(x(mark.at), str(n)) for n, mark in enumerate(result.marks, 1)),
         gap=(x(gap.at), x(gap.at + gap.seconds) - x(gap.at)) if gap else None,
     )
 
 
-def _scale(span: float) -> Callable[[float], float]:
-    width = WIDTH - LEFT - RIGHT
-    return lambda at: round(LEFT + width * min(at, span) / span, 1)
+def _scale(span: float, left: int, width: int) -> Callable[[float], float]:
+    return lambda at: round(left + width * min(at, span) / span, 1)
+
+
+def _axis(span: float, steps: Sequence[float], ticks: int) -> list[float]:
+    step = next((s for s in steps if span / s <= ticks), steps[-1])
+    return [n * step for n in range(int(span / step) + 1)]
+
+
+def _label(value: float) -> str:
+    return f"{value:g}".replace(".", ",")
 
 
 def _columns(seconds: Sequence[Second]) -> Iterator[Column]:
@@ -104,16 +145,14 @@ def _worst(values: Iterable[float | None]) -> float | None:
     return max((value for value in values if value is not None), default=None)
 
 
-def _throughput(columns: list[Column], x: Callable[[float], float]) -> Panel:
-    top = max([1.0, *(c.answered for c in columns)])
-    line = _line("ok", "réussies", [(x(c.at), _linear(c.answered, top)) for c in columns])
-    return Panel("Requêtes réussies par seconde", (line,), _round_ticks(top))
+def _rate(title: str, css: str, name: str, points: list[tuple[float, float]]) -> Panel:
+    top = max([1.0, *(value for _, value in points)])
 
+    def y(value: float) -> float:
+        return round(HEIGHT * (1 - min(value, top) / top), 1)
 
-def _errors(columns: list[Column], x: Callable[[float], float]) -> Panel:
-    top = max([1.0, *(c.errors for c in columns)])
-    line = _line("ko", "erreurs", [(x(c.at), _linear(c.errors, top)) for c in columns])
-    return Panel("Erreurs vues par l'application, par seconde", (line,), _round_ticks(top))
+    ticks = tuple(Tick(y(value), count(value)) for value in sorted({0, round(top / 2), round(top)}))
+    return Panel(title, (_line(css, name, [(x, y(value)) for x, value in points]),), ticks)
 
 
 def _latency(columns: list[Column], x: Callable[[float], float]) -> Panel:
@@ -134,17 +173,8 @@ def _latency(columns: list[Column], x: Callable[[float], float]) -> Panel:
         _line("max", "maximum", [(x(c.at), y(c.maximum)) for c in columns]),
     )
     decades = [10.0**exponent for exponent in range(low, high + 1)]
-    ticks = tuple(Tick(y(value) or 0.0, f"{value:g}".replace(".", ",")) for value in decades)
+    ticks = tuple(Tick(y(value) or 0.0, _label(value)) for value in decades)
     return Panel("Latence (ms, échelle logarithmique)", lines, ticks)
-
-
-def _linear(value: float, top: float) -> float:
-    return round(HEIGHT * (1 - value / top), 1)
-
-
-def _round_ticks(top: float) -> tuple[Tick, ...]:
-    values = {0, round(top / 2), round(top)}
-    return tuple(Tick(_linear(min(v, top), top), count(v)) for v in sorted(values))
 
 
 def _line(css: str, name: str, points: list[tuple[float, float | None]]) -> Line:
@@ -156,9 +186,3 @@ def _line(css: str, name: str, points: list[tuple[float, float | None]]) -> Line
         else:
             stretches[-1].append(f"{x},{y}")
     return Line(css, name, tuple(" ".join(s) for s in stretches if s))
-
-
-def _time(span: float, x: Callable[[float], float]) -> Iterator[Tick]:
-    step = next((s for s in STEPS if span / s <= TICKS), STEPS[-1])
-    for at in range(0, math.floor(span) + 1, step):
-        yield Tick(x(at), duration(at))

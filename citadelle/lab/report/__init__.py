@@ -1,0 +1,1 @@
+"""The lab's reports: one writer, one chart module, and the rows and sentences of each subject."""

@@ -1,5 +1,5 @@
-"""The security controls: each looks at a running cluster and says what it saw.
+"""The security audit: controls that each check one property of a running cluster.
 
-`invoke audit` writes them as a report, `nox -s security` demands them, and tests break the
-property of the most important ones on a copy to see them fail.
+`invoke audit` writes their results as a report, and `nox -s security` requires them to pass. Tests
+also break the most important properties on a copy, to prove that those controls can fail.
 """

@@ -1,4 +1,4 @@
-"""What a control is: a claim, the cluster that it is checked on, and what was seen."""
+"""The two types that every audit control uses: the control itself and its finding."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from citadelle.model.cluster import Cluster
 
 @dataclass(frozen=True)
 class Finding:
-    """What a check saw: in French, for an auditor; never a secret's value.
+    """The result of a check, in French, for an auditor. It never holds a secret's value.
 
-    ``command`` is how the auditor sees it himself; ``seen`` is at most a few lines.
+    ``seen`` is at most a few lines; ``command`` lets the auditor repeat the check by hand.
     """
 
     ok: bool
@@ -22,10 +22,10 @@ class Finding:
 
 @dataclass(frozen=True)
 class Control:
-    """One claim about the cluster.
+    """One security property of the cluster, and the function that checks it.
 
-    ``identifier`` is ours and stable (``PG-03``); ``references`` name public lists that ask for
-    the same thing, with the section's number, only where it was checked.
+    ``identifier`` is the project's own and is stable (``PG-03``). ``references`` name the public
+    benchmarks and manuals that require the same thing, only where the section number was verified.
     """
 
     identifier: str

@@ -1,6 +1,6 @@
-"""The reviewed deviations, ``config/audit/ecarts.yml``: which failures are accepted, until when.
+"""Load ``config/audit/ecarts.yml``, which lists the accepted failures and their expiry dates.
 
-A deviation that covers nothing any more is itself a problem: the file must say what is true.
+A deviation that no longer covers a failure is reported too, so that the file stays accurate.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 
 FILE = ROOT / "config" / "audit" / "ecarts.yml"
-# What each entry holds, as its author writes it, and the type that YAML gives it.
+# These are the required keys of an entry, with the type that YAML gives each.
 KEYS = {
     "controle": str,
     "justification": str,
@@ -31,9 +31,10 @@ OPTIONAL = {"selon_la_machine": bool, "sur_une_machine": bool}
 
 @dataclass(frozen=True)
 class Deviation:
-    """One accepted failure; it is worth nothing from ``until`` on.
+    """One accepted failure, which expires on the day ``until``.
 
-    ``varies``: the control may pass elsewhere, and then the entry is not stale.
+    ``varies`` means that the control may pass on some machines without making the entry stale.
+    ``one_machine`` limits the entry to clusters that run on a single machine.
     """
 
     identifier: str
@@ -45,7 +46,7 @@ class Deviation:
     one_machine: bool = False
 
     def covers(self, today: date) -> bool:
-        """Tell whether the review still holds."""
+        """Return whether the review is valid on that day."""
         return self.reviewed <= today < self.until
 
 
@@ -86,7 +87,7 @@ def _problems(entry: object) -> Iterator[str]:
     for key, kind in KEYS.items():
         if key not in entry:
             yield f"{name} : « {key} » manque"
-        # The very type: a datetime is a date too, and does not compare with one.
+        # The type must be exact: a datetime is also a date, but cannot be compared with one.
         elif type(entry[key]) is not kind or not str(entry[key]).strip():
             yield f"{name} : « {key} » illisible"
     for key, kind in OPTIONAL.items():
@@ -109,9 +110,9 @@ def _deviation(entry: Mapping[str, Any]) -> Deviation:
 def stale(
     deviations: Mapping[str, Deviation], passed: Mapping[str, bool], today: date
 ) -> Iterator[str]:
-    """Yield, in French, each deviation that must leave the file or be reviewed again.
+    """Yield, in French, each deviation that must be removed or reviewed again.
 
-    ``passed`` tells of every known control whether it passed.
+    ``passed`` maps every known control to whether it passed.
     """
     for name, deviation in deviations.items():
         if passed.get(name) and deviation.varies:

@@ -1,6 +1,6 @@
-"""What one audit asks of the cluster: each question is put once, whatever controls need it.
+"""Cached reads of the cluster, shared by all controls, and helpers that build findings.
 
-Beside each reading stands the command by which an auditor does it himself.
+Each ``*_command`` function returns the command with which an auditor repeats a read by hand.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from citadelle.model.cluster import Cluster
 
 P = ParamSpec("P")
 T = TypeVar("T")
-# A finding is read on a page: the first faults are enough to act.
+# A finding shows only its first faults, which are enough to act on.
 SHOWN_FAULTS = 5
 
 
 def once(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Cluster, P], T]:
-    """Keep the answers for as long as this very Cluster lives: a new run looks again.
+    """Cache a function's results on its Cluster argument, so that a new audit reads again.
 
-    They lie in the object itself, as those of ``functools.cached_property`` do.
+    The results are stored in the object itself, as with ``functools.cached_property``.
     """
 
     @functools.wraps(read)
@@ -44,12 +44,12 @@ def once(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Clu
 
 
 def fresh(cluster: Cluster) -> Cluster:
-    """Return the same cluster without the answers that were kept: everything is asked again."""
+    """Return a copy of the cluster without the cached reads."""
     return replace(cluster)
 
 
 def judged(faults: Iterable[str], good: str, command: str) -> Finding:
-    """Return the faults, or what was found in their place."""
+    """Return a finding that lists the faults, or that says ``good`` if there are none."""
     found = list(faults)
     more = len(found) - SHOWN_FAULTS
     found[SHOWN_FAULTS:] = [f"… et {more} de plus"] if more > 0 else []
@@ -57,7 +57,11 @@ def judged(faults: Iterable[str], good: str, command: str) -> Finding:
 
 
 def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
-    """Return the faults of each node, its name before each; a silent one hides no other's."""
+    """Return the faults of each node, prefixed with its name.
+
+    Raises:
+        CitadelleError: when a node does not answer; the message includes the other nodes' faults.
+    """
     found, unknown = [], []
     for node in nodes:
         try:
@@ -71,17 +75,17 @@ def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> 
 
 @once
 def inside(cluster: Cluster, name: str, *argv: str) -> str:
-    """Run a command that only reads, inside a container; CitadelleError when it fails."""
+    """Run a read-only command in a container; raise CitadelleError if it fails."""
     return engine.execute(cluster.topology.container(name), *argv)
 
 
 def inside_command(cluster: Cluster, name: str, *argv: str) -> str:
-    """Return how an auditor runs the same."""
+    """Return the `docker exec` command with which an auditor repeats `inside`."""
     return " ".join(map(_quoted, ("docker", "exec", cluster.topology.container(name), *argv)))
 
 
 def _quoted(word: str) -> str:
-    """Quote for a shell, in the way that reads best: SQL has its own single quotes."""
+    """Quote a word for a shell, with double quotes where that keeps SQL literals readable."""
     if "'" in word and not set(word) & set('"$`\\!'):
         return f'"{word}"'
     return shlex.quote(word)
@@ -89,12 +93,12 @@ def _quoted(word: str) -> str:
 
 @once
 def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> tuple[str, ...]:
-    """Run one query as superuser by a node's socket: one text per row, columns parted by ``|``."""
+    """Run a query as superuser on a node's socket; return its rows, with ``|`` between columns."""
     silent = vars(cluster).setdefault("silent", set())
     try:
         if node not in silent:
-            said = postgres.run_sql(cluster.topology, node, query, database=database)
-            return tuple(said.splitlines())
+            output = postgres.run_sql(cluster.topology, node, query, database=database)
+            return tuple(output.splitlines())
     except CitadelleError as error:
         if "connection to server" not in str(error):
             raise
@@ -103,7 +107,7 @@ def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> 
 
 
 def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgres") -> str:
-    """Return how an auditor runs the same."""
+    """Return the psql command with which an auditor repeats `sql`."""
     argv = postgres.psql_argv(cluster.topology, database=database)
     return inside_command(cluster, node, *argv, f"--command={query}")
 
@@ -116,7 +120,7 @@ def parameters(cluster: Cluster, node: str) -> Mapping[str, str]:
 
 
 def parameters_command(cluster: Cluster, names: Iterable[str]) -> str:
-    """Return how an auditor reads the same settings on one node."""
+    """Return the command with which an auditor reads these settings on the first node."""
     listed = ", ".join(f"'{name}'" for name in names)
     query = f"SELECT name, setting FROM pg_settings WHERE name IN ({listed})"  # noqa: S608  # ours
     return sql_command(cluster, cluster.pg[0], query)
@@ -124,7 +128,7 @@ def parameters_command(cluster: Cluster, names: Iterable[str]) -> str:
 
 @once
 def leader(cluster: Cluster) -> str:
-    """Return the primary; CitadelleError when there is none."""
+    """Return the name of the primary; raise CitadelleError if there is none."""
     found = Patroni(cluster).leader()
     if found is None:
         raise CitadelleError("aucun primaire : voir « invoke status »")
@@ -133,7 +137,7 @@ def leader(cluster: Cluster) -> str:
 
 @once
 def answer(cluster: Cluster, node: str, path: str) -> Any:  # noqa: ANN401  # JSON
-    """Return what one pod's API answers to a GET; CitadelleError when it does not."""
+    """Return the JSON of a GET to a node's Patroni API; raise CitadelleError if it fails."""
     try:
         return Patroni(cluster).request(node, "GET", path).json()
     except (httpx.HTTPError, ValueError) as error:

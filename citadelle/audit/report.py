@@ -1,4 +1,4 @@
-"""The audit's report: one page that opens offline and prints, and the same as JSON."""
+"""Write the audit report as a self-contained, printable HTML page and as JSON."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from citadelle.base.numbers import quantity
 from citadelle.base.pages import REPORTS, Head
 
 STEM = "audit"
-# What a reader might believe to be in the report, and is not.
+# The report lists what a reader might expect the audit to cover, but it does not.
 NOT_LOOKED_AT = (
     "la machine qui porte les conteneurs, son noyau, le moteur Docker et leurs réglages",
     "le poste et les habitudes de l'exploitant, la sauvegarde de build/pki et de .env",
@@ -30,12 +30,12 @@ def write(report: Report, folder: Path = REPORTS) -> Path:
 
 
 def as_json(report: Report) -> dict[str, object]:
-    """Return the report for programs; dates in ISO 8601."""
+    """Return the report as data for the JSON file, where dates are written in ISO 8601."""
     return asdict(report) | {"counts": report.counts, "failed": report.failed}
 
 
 def as_html(report: Report) -> str:
-    """Return the report for an auditor: no script, no link, nothing fetched."""
+    """Return the report as a page with no script, link or external resource."""
     decisions = [verdict for verdict in report.verdicts if verdict.state in FAILURES]
     asked = len(decisions) + len(report.stale)
     head = Head(

@@ -1,4 +1,4 @@
-"""One audit: every control put to the running cluster, its answer set against the deviations."""
+"""Run every control on the cluster, and match the failures with the accepted deviations."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
 
-# A component that does not answer, or answers something else than it should.
+# These errors mean that a component did not answer, or that its answer was malformed.
 UNANSWERED = (CitadelleError, OSError, psycopg.Error, httpx.HTTPError, LookupError, ValueError)
 
 
 class State(StrEnum):
-    """How a control ended, as the report says it."""
+    """The outcome of a control, in the words of the report."""
 
     CONFORMING = "conforme"
     JUSTIFIED = "écart justifié"
@@ -38,14 +38,14 @@ class State(StrEnum):
     UNKNOWN = "non vérifiable"
 
 
-# Areas judged at the same time: enough to hide the waiting, few enough for two cores.
+# This many areas run in parallel: enough to hide the waits, and few enough for two cores.
 AT_ONCE = 4
 FAILURES = (State.FAILING, State.UNKNOWN)
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """One control and what came of it; ``deviation`` is set when it is what makes it acceptable."""
+    """A control and its outcome; ``deviation`` is set when a deviation justifies its failure."""
 
     area: str
     identifier: str
@@ -59,7 +59,7 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Report:
-    """One audit of one cluster, its secrets masked."""
+    """The result of one audit, with the secrets masked."""
 
     cluster: str
     date: datetime
@@ -69,18 +69,18 @@ class Report:
 
     @property
     def counts(self) -> dict[State, int]:
-        """How many controls ended in each state."""
+        """The number of controls that ended in each state."""
         found = Counter(verdict.state for verdict in self.verdicts)
         return {state: found[state] for state in State}
 
     @property
     def failed(self) -> bool:
-        """Tell whether anything asks for a decision."""
+        """Whether a control failed or could not be verified, or a deviation is stale."""
         return bool(self.stale) or any(self.counts[state] for state in FAILURES)
 
 
 def run(cluster: Cluster) -> Report:
-    """Put every control to the cluster.
+    """Run every control on the cluster and return the report.
 
     Raises:
         CitadelleError: when the cluster does not run, or the deviations cannot be read.
@@ -98,9 +98,9 @@ def run(cluster: Cluster) -> Report:
 def _verdicts(
     cluster: Cluster, deviations: Mapping[str, Deviation], today: date, steps: Steps
 ) -> list[Verdict]:
-    """Judge several areas at once, because most of the time is spent waiting for the engine.
+    """Run several areas in parallel, because most of the time is spent waiting for the engine.
 
-    A question that two of them put at the same moment is put twice: the answer is the same.
+    Two threads may make the same read before it is cached, which is harmless.
     """
 
     def area(name: str, controls: Sequence[Control]) -> list[Verdict]:
@@ -108,7 +108,7 @@ def _verdicts(
 
     pool, found = ThreadPoolExecutor(AT_ONCE), list[Verdict]()
     try:
-        # From the end, where the search for secrets is: it takes longest.
+        # Start from the end, because the search for secrets is there and takes longest.
         pending = {name: pool.submit(area, name, rows) for name, rows in reversed(AREAS)}
         count = sum(len(controls) for _, controls in AREAS)
         with steps.step(f"{count} contrôles en {len(AREAS)} domaines, plusieurs à la fois"):
@@ -126,7 +126,7 @@ def report(
     deviations: Mapping[str, Deviation],
     now: datetime,
 ) -> Report:
-    """Return the report of some verdicts, with the deviations that they leave without object."""
+    """Build the report of these verdicts, with the deviations that they make stale."""
     passed = {verdict.identifier: verdict.state is State.CONFORMING for verdict in verdicts}
     stale = tuple(reviewed.stale(deviations, passed, now.date()))
     return Report(topology.settings.cluster_name, now, dict(found), tuple(verdicts), stale)
@@ -139,7 +139,7 @@ def judge(
     deviations: Mapping[str, Deviation],
     today: date,
 ) -> Verdict:
-    """Put one control to the cluster; what cannot be seen is not taken for right."""
+    """Run one control; a check that gets no answer is unverifiable, never conforming."""
     try:
         finding = control.check(cluster)
     except UNANSWERED as error:
@@ -167,7 +167,7 @@ def _verdict(
 
 
 def masked(cluster: Cluster, text: str) -> str:
-    """Return the text without any secret of the settings, should a control have let one in."""
+    """Replace the settings' secrets in a text by their names, in case a control leaked one."""
     for name, secret in cluster.settings.secrets().items():
         for form in passwords.written(secret.reveal()):
             text = text.replace(form, f"[{name}]")
@@ -175,7 +175,7 @@ def masked(cluster: Cluster, text: str) -> str:
 
 
 def show(found: Report) -> None:
-    """Print what asks for a decision, then the counts."""
+    """Print the failures and the stale deviations, then the count of each state."""
     grid = progress.table("À décider", "Contrôle", "État", "Constat")
     for verdict in found.verdicts:
         if verdict.state in FAILURES:

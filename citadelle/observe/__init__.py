@@ -1,0 +1,1 @@
+"""Observe a running cluster: status, diagnosis, alerts, sessions, logs and privileges."""

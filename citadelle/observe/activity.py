@@ -1,4 +1,4 @@
-"""The sessions of one PostgreSQL, in all its databases: live in pg_activity, or listed once."""
+"""Show the sessions of one PostgreSQL node, live in pg_activity or as a single listing."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
 
 PROGRAM = programs.command("tools/top.py")
-# All that the superuser reads is audited: here, some thirty long lines at each refresh. As for
-# Patroni (config/postgresql/schema.sql.j2); the connection is logged all the same.
+# The superuser's reads are audited, which would add about thirty long lines at each refresh. They
+# are turned off as for Patroni (config/postgresql/schema.sql.j2); the connection is still logged.
 UNAUDITED = "-c pgaudit.log=ddl,role"
-# A query comes in its own database's encoding, whichever database reads it: hence its bytes.
+# A query's text is in the encoding of its own database, so it is fetched as bytes.
 SESSIONS = """
 SELECT json_build_object(
     'pid', pid, 'database', datname, 'role', usename, 'application', application_name,
@@ -39,7 +39,7 @@ ORDER BY coalesce(xact_start, query_start), pid;
 
 @dataclass(frozen=True)
 class Session:
-    """One that is not idle, or blocks another; ``seconds`` is the age of its transaction."""
+    """A session that is not idle, or blocks another; ``seconds`` is its transaction's age."""
 
     pid: int
     database: str
@@ -63,7 +63,7 @@ class Session:
 
 
 def require_database(topology: Topology, node: str, name: str) -> None:
-    """Raise CitadelleError for a name that no database has: it would look like a quiet one."""
+    """Raise CitadelleError for an unknown database, which would otherwise just look idle."""
     sql = "SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE NOT datistemplate;"
     known = json.loads(postgres.run_sql(topology, node, sql))
     if name not in known:
@@ -81,17 +81,17 @@ def sessions(topology: Topology, node: str, database: str = "") -> list[Session]
 
 
 def exactly(name: str) -> str:
-    """Return a regular expression for this name alone, case included (manual, 9.7.3)."""
+    """Return a case-sensitive regular expression that matches only this name (manual, 9.7.3)."""
     spelled = (c if c.isascii() and c.isalnum() else f"\\U{ord(c):08x}" for c in name)
     return f"(?c)^{''.join(spelled)}$"
 
 
 def follow(cluster: Cluster, node: str, database: str = "") -> int:
-    """Run pg_activity on the operator's terminal; return its exit code.
+    """Run pg_activity on the operator's terminal, and return its exit code.
 
-    In a container of its own beside the node, so that PostgreSQL's image needs no package for it.
-    With PostgreSQL's account it enters by the pod's abstract socket, without a password; the
-    processes, and the postmaster.pid that leads to them, give each session's CPU and disk.
+    It runs in a container of its own next to the node, so PostgreSQL's image needs no extra
+    package. It has PostgreSQL's uid, and so connects through the pod's abstract socket without a
+    password. It reads postmaster.pid and the node's processes to show each session's CPU and I/O.
     """
     topology, s = cluster.topology, cluster.settings
     server = topology.container(node)
@@ -111,13 +111,13 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
         environment={"TERM": "xterm-256color", "PGOPTIONS": UNAUDITED},
         labels=confined.labels(cluster),
     )
-    place = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
+    connection = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
     only = [f"--filter=dbname:{exactly(database)}"] if database else []
-    # The size is that of every file of every database, at each refresh; the page has it.
-    arguments = (*PROGRAM, *place, "--dbname=postgres", "--no-db-size", *only)
+    # Sizes would scan every file of every database at each refresh; the monitoring page has them.
+    arguments = (*PROGRAM, *connection, "--dbname=postgres", "--no-db-size", *only)
     try:
         return engine.interactive(beside.command(*arguments, stdin=True))
     finally:
-        # It would outlive a terminal that was closed, with its superuser's session.
+        # Otherwise the container and its superuser session would outlive a closed terminal.
         with uninterrupted(), contextlib.suppress(CitadelleError):
             engine.containers.remove(name)

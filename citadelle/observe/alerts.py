@@ -1,4 +1,4 @@
-"""Alerts on their way to people: a trial that shows who gets them, and silence for a while."""
+"""Send a test alert, manage Alertmanager's silences, and export the alerts as Nagios checks."""
 
 from __future__ import annotations
 
@@ -17,32 +17,32 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import Role
 from citadelle.observe.operations.maintenance_state import nodes_of
 
-# By the name that Alertmanager has for each way out.
-WAYS = {"email": "courriel", "webhook": "webhook"}
-# It gathers for five seconds and is asked every five; a server that does not answer takes time.
+# This maps Alertmanager's name for each notification channel to its French name.
+CHANNELS = {"email": "courriel", "webhook": "webhook"}
+# Alertmanager groups alerts for 5 s and is scraped every 5 s; an unresponsive server takes longer.
 SENT_SECONDS = 60.0
-# The author of the silences that `machines.resume` ends.
+# `machines.resume` expires the silences that have this author.
 MAINTENANCE = "machines.drain"
 
 
 def trial(cluster: Cluster) -> dict[str, bool]:
-    """Send an alert to everybody; tell of each way whether its server took it.
+    """Send a test alert, and return for each channel whether its server accepted it.
 
     Raises:
-        CitadelleError: when .env names nobody, or nothing left in time.
+        CitadelleError: when .env configures no recipient, or nothing was sent in time.
     """
     s = cluster.settings
     addresses = {"email": s.alert_mail_address, "webhook": s.alert_webhook_address}
-    ways = [way for way, address in addresses.items() if address]
+    channels = [channel for channel, address in addresses.items() if address]
     require(cluster)
-    if not ways:
+    if not channels:
         raise CitadelleError(
             "Personne ne reçoit les alertes : ALERT_MAIL_ADDRESS et ALERT_WEBHOOK_ADDRESS sont "
             "vides dans .env (docs/supervision.md)."
         )
     prometheus = Prometheus(cluster)
     before, failed = _counts(prometheus, "requests"), _counts(prometheus, "requests_failed")
-    # A name of its own: the same one again would only be a reminder, hours later.
+    # The name must be new: a repeated alert would only be sent as a reminder, hours later.
     name = f"Essai de {datetime.now(ZoneInfo(s.time_zone)):%H:%M:%S}"
     words = "Essai, à la demande de l'exploitant"
     notes = (f"--annotation=resume={words}.", "--annotation=action=rien.")
@@ -50,15 +50,18 @@ def trial(cluster: Cluster) -> dict[str, bool]:
 
     def waiting() -> str | None:
         now = _counts(prometheus, "requests")
-        return ", ".join(WAYS[way] for way in ways if now[way] <= before[way]) or None
+        return (
+            ", ".join(CHANNELS[channel] for channel in channels if now[channel] <= before[channel])
+            or None
+        )
 
     wait_until(waiting, "Envoi", SENT_SECONDS, "« invoke logs --node watch1-alerts » dit pourquoi.")
     now = _counts(prometheus, "requests_failed")
-    return {WAYS[way]: now[way] <= failed[way] for way in ways}
+    return {CHANNELS[channel]: now[channel] <= failed[channel] for channel in channels}
 
 
 def silence(cluster: Cluster, alert: str, hours: int, why: str) -> None:
-    """Send nothing of an alert for some hours; the page still shows it."""
+    """Silence an alert's notifications for some hours; the monitoring page still shows it."""
     require(cluster)
     known = names(cluster)
     if alert not in known:
@@ -70,7 +73,7 @@ def silence(cluster: Cluster, alert: str, hours: int, why: str) -> None:
 
 
 def silence_machine(cluster: Cluster, machine: str, minutes: int) -> None:
-    """Replace the silence of a machine's alerts by one of some minutes, or by none."""
+    """Replace the silence on a machine's alerts by a new one; zero minutes only ends it."""
     topology = cluster.topology
     nodes = nodes_of(topology, machine)
     if not topology.watch or topology.watch[0] in nodes:
@@ -91,7 +94,7 @@ def silence_machine(cluster: Cluster, machine: str, minutes: int) -> None:
 
 
 def checks(cluster: Cluster) -> str:
-    """Return a configuration of Nagios with a service for each alert."""
+    """Return a Nagios configuration with one service for each alert."""
     require(cluster)
     point = cluster.topology.endpoint("watch", cluster.topology.watch[0])
     return render.template(
@@ -100,14 +103,14 @@ def checks(cluster: Cluster) -> str:
 
 
 def names(cluster: Cluster) -> list[str]:
-    """Return every alert of the cluster, as its rules have them."""
-    watcher = next(c for c in cluster.topology.containers if c.role is Role.WATCH)
-    rules = yaml.safe_load(render.files(cluster.topology, watcher, "")["alertes.yml"])
+    """Return the name of every alert in the cluster's Prometheus rules."""
+    monitor = next(c for c in cluster.topology.containers if c.role is Role.WATCH)
+    rules = yaml.safe_load(render.files(cluster.topology, monitor, "")["alertes.yml"])
     return [rule["alert"] for group in rules["groups"] for rule in group["rules"]]
 
 
 def require(cluster: Cluster) -> None:
-    """Raise CitadelleError when nobody watches the cluster."""
+    """Raise CitadelleError if the cluster has no monitoring node."""
     if not cluster.topology.watch:
         raise CitadelleError(
             "Pas de supervision : ajoutez watch1 à machines.yml, puis « invoke up »."
@@ -115,13 +118,16 @@ def require(cluster: Cluster) -> None:
 
 
 def _counts(prometheus: Prometheus, what: str) -> dict[str, float]:
-    """Return how often each way was tried, or was in vain, since Alertmanager started."""
+    """Return each channel's count of attempts, or of failures, since Alertmanager started."""
     rows = prometheus.query(f"alertmanager_notification_{what}_total")
-    return {way: sum(r["value"] for r in rows if r["integration"] == way) for way in WAYS}
+    return {
+        channel: sum(r["value"] for r in rows if r["integration"] == channel)
+        for channel in CHANNELS
+    }
 
 
 def _amtool(cluster: Cluster, *argv: str) -> str:
-    """Run Alertmanager's own tool where Prometheus is, by whose certificate it is let in."""
+    """Run amtool in Prometheus's container, whose certificate Alertmanager accepts."""
     node = cluster.topology.container(cluster.topology.watch[0])
     url = f"--alertmanager.url=https://localhost:{cluster.settings.alerts_port}"
     return engine.execute(

@@ -1,4 +1,4 @@
-"""Waits that go on while a node copies its data, or plays what was written meanwhile: hours."""
+"""Detect that a node is still copying, rewinding or replaying, so that a wait can be extended."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 
-# A terabyte by a line of 100 Mbit/s takes a day.
+# Copying a terabyte at 100 Mbit/s takes a day.
 COPY_SECONDS = 48 * 3600
 
 
 def wait(
     cluster: Cluster, condition: Callable[[], str | None], what: str, seconds: float, advice: str
 ) -> None:
-    """Wait as `wait_until` does; then for days if a node has begun to copy or to rewind.
+    """Wait like `wait_until`, then for up to two days if a node has begun a copy or a rewind.
 
     Raises:
-        CitadelleError: also when a node begins again after ``seconds``: its copy has failed.
+        CitadelleError: on timeout, or when a node restarts its copy after ``seconds``.
     """
     begun: set[str] = set()
     before: set[str] = set()
@@ -47,13 +47,13 @@ def wait(
     except CitadelleError:
         if not begun:
             raise
-        # Who had to try twice at the beginning, before its source was ready, has not failed.
+        # An early retry, made before the source was ready, does not count as a failure.
         failed.clear()
         wait_until(unfailed, what, COPY_SECONDS, advice)
 
 
 def _nodes(cluster: Cluster) -> set[str]:
-    """Return the nodes that take data from another one now."""
+    """Return the nodes that are now copying or rewinding from another node."""
     return {
         member.name
         for member in Patroni(cluster).members()
@@ -63,7 +63,7 @@ def _nodes(cluster: Cluster) -> set[str]:
 
 
 def _rewinds(cluster: Cluster, node: str) -> bool:
-    """Tell whether pg_rewind is at work: to Patroni, PostgreSQL is only stopped then."""
+    """Return whether pg_rewind is running; Patroni then only reports PostgreSQL as stopped."""
     try:
         return "pg_rewind" in engine.containers.processes(cluster.topology.container(node))
     except CitadelleError:

@@ -1,4 +1,7 @@
-"""The causes behind a cluster's symptoms, each with its command, in French."""
+"""Explain why a cluster is unhealthy, in French, with the command that repairs each cause.
+
+The evidence comes from the keys in etcd, the containers' logs, and queries on the primary.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +11,15 @@ from citadelle.clients.dcs import QUARANTINE, Keys
 from citadelle.clients.etcd import Member
 from citadelle.model.topology import Topology
 
-# In /sync while `up` looks for the most advanced node: Patroni promotes none by itself.
+# `up` writes this to /sync while it looks for the most advanced node, so that Patroni promotes
+# none.
 NOBODY = "(personne)"
 PAUSED = "personne n'est promu, Patroni est en pause : « invoke patronictl --arguments resume »"
 ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve le primaire"
 
 
 def causes(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield what needs a person."""
+    """Yield the problems recorded in etcd that need an operator."""
     if why := nobody_promoted(topology, keys):
         yield why
     yield from quarantined(topology, keys)
@@ -48,7 +52,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
 
 
 def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield what is not over."""
+    """Yield warnings on running self-repairs, cancelled statements and suspended strict mode."""
     suspended = keys.json("config").get("synchronous_mode_strict") is False
     if suspended and topology.settings.synchronous_strict == "oui":
         yield "SYNCHRONOUS_STRICT n'est pas en vigueur : « invoke up », dès qu'un réplica suit"
@@ -63,8 +67,8 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
             )
 
 
-def lost_sites(topology: Topology, words: Mapping[str, str]) -> dict[str, list[str]]:
-    """Return the datacentres where no node runs while others do, and their nodes."""
+def lost_sites(topology: Topology, states: Mapping[str, str]) -> dict[str, list[str]]:
+    """Return the sites whose PostgreSQL and etcd nodes are all down while another site runs."""
     sites: dict[str, list[str]] = {}
     for node in topology.nodes:
         sites.setdefault(topology.datacenter(node), []).append(node)
@@ -72,15 +76,15 @@ def lost_sites(topology: Topology, words: Mapping[str, str]) -> dict[str, list[s
     lost = {
         name: nodes
         for name, nodes in sites.items()
-        if {words[node] in down for node in nodes if node in (*topology.pg, *topology.etcd)}
+        if {states[node] in down for node in nodes if node in (*topology.pg, *topology.etcd)}
         == {True}
     }
-    alive = any(words[node] not in (*down, "absent") for node in (*topology.pg, *topology.etcd))
+    alive = any(states[node] not in (*down, "absent") for node in (*topology.pg, *topology.etcd))
     return lost if alive else {}
 
 
 def lost_site(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> str:
-    """Return what to do about one."""
+    """Return the advice for a lost site."""
     preferred, seen = name == topology.preferred_datacenter, f"le centre {name} ne répond plus"
     if leader:
         back = "après « invoke dr.promote », « invoke dr.failback » ; sinon " if preferred else ""
@@ -93,7 +97,7 @@ def lost_site(topology: Topology, name: str, leader: str | None, *, quorum: bool
 
 
 def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield the nodes that a forced promotion left out."""
+    """Yield a message for each node that a forced failover put in quarantine."""
     for node in topology.pg:
         if QUARANTINE + node in keys.texts:
             yield (
@@ -104,7 +108,7 @@ def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:
 
 
 def nobody_promoted(topology: Topology, keys: Keys) -> str:
-    """Return why Patroni will promote nobody; empty when there is a primary, or will be one."""
+    """Return why Patroni will promote no node; it is empty if there is or will be a primary."""
     if "leader" in keys.texts or not keys.complete:
         return ""
     if keys.json("config").get("pause"):
@@ -123,9 +127,9 @@ def nobody_promoted(topology: Topology, keys: Keys) -> str:
 
 
 def better_etcd_leader(topology: Topology, primary: str, members: Sequence[Member]) -> str | None:
-    """Return the etcd member that should lead instead of today's leader.
+    """Return the etcd member that should be leader: not remote, and not in the primary's rack.
 
-    None when today's fits, or when no healthy member fits better.
+    Return None if the current leader qualifies, or if no healthy member does.
     """
     leader = next((m.name for m in members if m.leader), None)
     voters = [m for m in members if m.healthy and not m.learner]

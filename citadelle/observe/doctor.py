@@ -1,4 +1,4 @@
-"""What an experienced DBA would do next with this cluster, most urgent first, and why."""
+"""The rules of `invoke doctor`: turn the cluster's state and statistics into advice for a DBA."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ from citadelle.observe.vitals import Row, Vitals
 GIB = 1024**3
 HOUR = 3600
 DAY = 24 * HOUR
-# VACUUM gives up everything else at 1.6 billion, PostgreSQL refuses writes at 2.1 (manual, 24.1.5);
-# autovacuum has every table frozen again from 200 million on: beyond 500, something holds it back.
-OLD_IDENTIFIERS, EXPIRING_IDENTIFIERS = 500_000_000, 1_200_000_000
-# A quarter of what a slot may keep unless .env says otherwise (config/patroni/patroni.yml.j2).
+# VACUUM enters failsafe mode at 1.6 billion transactions, and PostgreSQL refuses writes at 2.1
+# (manual, 24.1.5). Autovacuum freezes tables from 200 million, so beyond 500 something blocks it.
+OLD_XID_AGE, CRITICAL_XID_AGE = 500_000_000, 1_200_000_000
+# This is a quarter of the WAL that a slot may retain by default (config/patroni/patroni.yml.j2).
 RETAINED_BYTES = GIB // 2
 LONG_TRANSACTION_SECONDS = HOUR // 4
-HELD_IDENTIFIERS = 1_000_000
-CROWDED = 0.8
-# Autovacuum takes a table at 20 % of dead rows: at twice as many, it does not keep up.
+FEEDBACK_XID_AGE = 1_000_000
+USED_CONNECTIONS = 0.8
+# Autovacuum starts at 20% of dead rows; twice as many means that it is not keeping up.
 BLOATED, BLOATED_ROWS = 0.4, 50_000
 UNANALYZED_ROWS = 10_000
 USED_SEQUENCE = 0.7
 SPILLED_BYTES_PER_DAY = 20 * GIB
-# Blocks of 8 kB: below 80 GB read, a server has only just started.
+# Blocks are 8 kB. The hit ratio is ignored below 80 GB read, while the cache may still be cold.
 READ_BLOCKS, CACHED = 10_000_000, 0.9
 WAITING_SECONDS = 1
 
 
 class Urgency(IntEnum):
-    """When to act."""
+    """How soon the operator should act."""
 
     NOW = 0
     SOON = 1
@@ -53,7 +53,7 @@ HEADINGS = {
 
 @dataclass(frozen=True)
 class Advice:
-    """What was seen, what it leads to, and what to do (all French)."""
+    """An observation, its consequence and its remedy, all in French."""
 
     urgency: Urgency
     seen: str
@@ -61,16 +61,16 @@ class Advice:
     remedy: str = ""
 
 
-def advise(status: Status, vitals: Vitals) -> list[Advice]:
+def advise(status: Status, facts: Vitals) -> list[Advice]:
     """Return every piece of advice, most urgent first."""
     found = [Advice(Urgency.NOW, problem) for problem in status.summary()]
     found += [Advice(Urgency.SOON, warning) for warning in status.warnings()]
-    found += [advice for rule in RULES for advice in rule(vitals)]
+    found += [advice for rule in RULES for advice in rule(facts)]
     return sorted(found, key=lambda advice: advice.urgency)
 
 
 def show(found: list[Advice]) -> None:
-    """Print it, a heading for each urgency; names of others drive no terminal."""
+    """Print the advice grouped by urgency, with control characters in names escaped."""
     for urgency, heading in HEADINGS.items():
         if chosen := [advice for advice in found if advice.urgency == urgency]:
             console.print(f"\n{heading}")
@@ -78,7 +78,7 @@ def show(found: list[Advice]) -> None:
             lines = [f"  • {advice.seen}"]
             lines += [f"    {advice.reason}"] if advice.reason else []
             lines += [f"    → {advice.remedy}"] if advice.remedy else []
-            # A command is copied whole: the terminal wraps it, not we.
+            # Let the terminal wrap the lines, so that a command can be copied in one piece.
             console.print(escape("\n".join(map(printable, lines))), soft_wrap=True)
     looked = f"{quantity(len(RULES), 'règle')} et l'état du cluster regardés"
     console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
@@ -88,19 +88,19 @@ def _psql(row: Row) -> str:
     return f"par « invoke psql --base {shlex.quote(row['base'])} »"
 
 
-def _lost(vitals: Vitals) -> Iterator[Advice]:
-    return (Advice(Urgency.NOW, row["text"]) for row in vitals["lost"])
+def _lost(facts: Vitals) -> Iterator[Advice]:
+    return (Advice(Urgency.NOW, row["text"]) for row in facts["lost"])
 
 
-def _unseen(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["unseen"]:
+def _unexamined(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["unseen"]:
         yield Advice(
             Urgency.SOON,
             f"Base {row['base']} : pas examinée ({row['reason']})",
             "Rien n'est dit ici de ses tables, de ses index ni de ses séquences.",
             "levez cette cause, puis relancez « invoke doctor »",
         )
-    for row in vitals["databases"]:
+    for row in facts["databases"]:
         if row["closed"]:
             yield Advice(
                 Urgency.LATER,
@@ -110,11 +110,11 @@ def _unseen(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _identifiers(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["identifiers"]:
-        if row["age"] > OLD_IDENTIFIERS:
+def _wraparound(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["identifiers"]:
+        if row["age"] > OLD_XID_AGE:
             yield Advice(
-                Urgency.NOW if row["age"] > EXPIRING_IDENTIFIERS else Urgency.SOON,
+                Urgency.NOW if row["age"] > CRITICAL_XID_AGE else Urgency.SOON,
                 f"Base {row['name']} : {count(row['age'] / 1e6)} millions de transactions sans gel",
                 "À 2 milliards, PostgreSQL refuse toute écriture. Une vieille transaction ou un "
                 "slot retient sans doute l'autovacuum.",
@@ -122,9 +122,9 @@ def _identifiers(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _feedback(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["feedback"]:
-        if row["age"] > HELD_IDENTIFIERS:
+def _feedback(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["feedback"]:
+        if row["age"] > FEEDBACK_XID_AGE:
             yield Advice(
                 Urgency.SOON,
                 f"{row['name']} retient VACUUM depuis {count(row['age'])} transactions",
@@ -134,8 +134,8 @@ def _feedback(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _slots(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["slots"]:
+def _slots(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["slots"]:
         if row["status"] == "lost":
             yield Advice(
                 Urgency.SOON,
@@ -154,8 +154,8 @@ def _slots(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _arrivals(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["arrivals"]:
+def _imports(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["arrivals"]:
         if not row["follows"]:
             yield Advice(
                 Urgency.NOW,
@@ -165,8 +165,8 @@ def _arrivals(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _transactions(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["transactions"]:
+def _transactions(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["transactions"]:
         if row["seconds"] > LONG_TRANSACTION_SECONDS:
             yield Advice(
                 Urgency.SOON,
@@ -178,9 +178,9 @@ def _transactions(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _connections(vitals: Vitals) -> Iterator[Advice]:
-    (row,) = vitals["connections"]
-    if row["used"] > CROWDED * row["most"]:
+def _connections(facts: Vitals) -> Iterator[Advice]:
+    (row,) = facts["connections"]
+    if row["used"] > USED_CONNECTIONS * row["most"]:
         yield Advice(
             Urgency.SOON,
             f"{row['used']} connexions à PostgreSQL sur {row['most']}",
@@ -189,8 +189,8 @@ def _connections(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _pools(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["pools"]:
+def _pools(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["pools"]:
         if int(row["maxwait"]) >= WAITING_SECONDS:
             yield Advice(
                 Urgency.SOON,
@@ -203,8 +203,8 @@ def _pools(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _shortage(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["shortage"]:
+def _session_shortage(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["shortage"]:
         yield Advice(
             Urgency.SOON,
             row["text"],
@@ -214,8 +214,8 @@ def _shortage(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _needs(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["needs"]:
+def _session_needs(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["needs"]:
         yield Advice(
             Urgency.SOON,
             f"Base {row['base']}, rôle {row['role']}, application "
@@ -226,8 +226,8 @@ def _needs(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _spills(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["spills"]:
+def _temporary_files(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["spills"]:
         if row["bytes"] * DAY > SPILLED_BYTES_PER_DAY * max(row["seconds"], DAY):
             yield Advice(
                 Urgency.LATER,
@@ -238,8 +238,8 @@ def _spills(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _reads(vitals: Vitals) -> Iterator[Advice]:
-    (row,) = vitals["reads"]
+def _cache_hit_ratio(facts: Vitals) -> Iterator[Advice]:
+    (row,) = facts["reads"]
     share = row["cached"] / max(row["cached"] + row["read"], 1)
     if row["read"] > READ_BLOCKS and share < CACHED:
         yield Advice(
@@ -250,8 +250,8 @@ def _reads(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _tables(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["tables"]:
+def _tables(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["tables"]:
         if row["dead"] > max(BLOATED_ROWS, BLOATED * row["live"]):
             yield Advice(
                 Urgency.SOON,
@@ -270,8 +270,8 @@ def _tables(vitals: Vitals) -> Iterator[Advice]:
             )
 
 
-def _indexes(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["indexes"]:
+def _indexes(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["indexes"]:
         yield Advice(
             Urgency.SOON,
             f"Base {row['base']}, index invalide : {row['name']}",
@@ -280,8 +280,8 @@ def _indexes(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _collations(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["collations"]:
+def _collations(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["collations"]:
         yield Advice(
             Urgency.NOW,
             f"Base {row['name']} : ses index de textes suivent l'ordre d'une autre version d'ICU",
@@ -291,8 +291,8 @@ def _collations(vitals: Vitals) -> Iterator[Advice]:
         )
 
 
-def _sequences(vitals: Vitals) -> Iterator[Advice]:
-    for row in vitals["sequences"]:
+def _sequences(facts: Vitals) -> Iterator[Advice]:
+    for row in facts["sequences"]:
         if row["used"] > USED_SEQUENCE:
             yield Advice(
                 Urgency.SOON,
@@ -305,20 +305,20 @@ def _sequences(vitals: Vitals) -> Iterator[Advice]:
 
 RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
     _lost,
-    _unseen,
-    _identifiers,
+    _unexamined,
+    _wraparound,
     _collations,
     _slots,
     _feedback,
-    _arrivals,
+    _imports,
     _transactions,
     _connections,
     _pools,
-    _shortage,
-    _needs,
+    _session_shortage,
+    _session_needs,
     _tables,
     _indexes,
     _sequences,
-    _spills,
-    _reads,
+    _temporary_files,
+    _cache_hit_ratio,
 )

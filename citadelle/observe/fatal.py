@@ -1,4 +1,4 @@
-"""Why a component does not start: its own last fatal error, and the remedy (French)."""
+"""Find in a container's log the fatal error that keeps it from starting, and suggest a remedy."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from citadelle.base.progress import printable
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
 
-LINES, WIDTH = 400, 240
-# Of a container that runs on: PostgreSQL is started again every few seconds.
-RECENT = "2m"
-# etcd; Patroni, PostgreSQL before its log is open, and PgBouncer; HAProxy; pgBackRest; Python.
-TEXT = re.compile(
+LOG_LINES, ERROR_WIDTH = 400, 240
+# Two minutes of log are enough for a running container: PostgreSQL is restarted every few seconds.
+RECENT_LOG = "2m"
+# The alternatives match etcd; Patroni, PgBouncer, and PostgreSQL before its log is open; HAProxy;
+# pgBackRest; PostgreSQL's tools; and Python.
+FATAL_LINE = re.compile(
     r"(?:^panic: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: |\bP00 +ERROR: |pg_\w+: error: "
     r"|^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
 )
-# What follows from another error, or from a start, a stop or a lost primary.
-ORDINARY = re.compile(
+# These errors only result from another error, a start, a stop or the loss of the primary.
+SECONDARY_ERRORS = re.compile(
     "the database system is|administrator command|Fatal errors found|postmaster exit"
     "|Error\\(s\\) found|Connection refused|No route to host|timed out|timeout|EOF detected"
     "|closed the connection|closed unexpectedly|end-of-streaming"
@@ -44,29 +45,29 @@ DAMAGED = re.compile(
 
 
 def last_error(log: str) -> str:
-    """Return the last fatal error of a log; empty without one."""
-    errors = (_error(line) for line in reversed(log.splitlines()))
-    found = next((error for error in errors if error and not ORDINARY.search(error)), "")
-    return printable(textwrap.shorten(found, WIDTH, placeholder="…"))
+    """Return the last fatal error of a log, or an empty string."""
+    errors = (_fatal_error(line) for line in reversed(log.splitlines()))
+    found = next((error for error in errors if error and not SECONDARY_ERRORS.search(error)), "")
+    return printable(textwrap.shorten(found, ERROR_WIDTH, placeholder="…"))
 
 
-def _error(line: str) -> str:
+def _fatal_error(line: str) -> str:
     try:
         row = json.loads(line)
     except ValueError:
-        return found[1] if (found := TEXT.search(line)) else ""
+        return found[1] if (found := FATAL_LINE.search(line)) else ""
     if not isinstance(row, dict):
         return ""
     if row.get("level") in ("fatal", "panic"):
         return ": ".join(str(row[name]) for name in ("msg", "error") if name in row)
-    # A client chooses part of its own errors.
+    # Ignore FATAL errors of client backends, because a client controls part of their text.
     own = row.get("backend_type") in ("startup", "postmaster", "walreceiver", "checkpointer")
     severity = row.get("error_severity")
     return str(row.get("message")) if severity == "PANIC" or (own and severity == "FATAL") else ""
 
 
 def remedy(error: str, node: str, *, has_data: bool) -> str:
-    """Return what mends it."""
+    """Return the advice for a fatal error, in French."""
     for pattern, text in REMEDIES:
         if re.search(pattern, error, re.IGNORECASE):
             return text.format(node=node)
@@ -76,27 +77,27 @@ def remedy(error: str, node: str, *, has_data: bool) -> str:
 
 
 def causes(
-    topology: Topology, words: Mapping[str, str], inspected: Mapping[str, engine.Container]
+    topology: Topology, states: Mapping[str, str], inspected: Mapping[str, engine.Container]
 ) -> Iterator[str]:
-    """Yield a line for each container that fails by itself, and says why."""
+    """Yield, for each container that fails by itself, its error and the remedy."""
     for container in topology.containers:
         name, node = container.name, container.node
-        if words[name] == "healthy" or name not in inspected:
+        if states[name] == "healthy" or name not in inspected:
             continue
         state = inspected[name]
         if state.oom_killed and not state.running:
             yield f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
-        # Not one that was stopped, killed or frozen.
+        # This leaves out containers that were stopped, killed or paused.
         elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
-            since = state.started.isoformat() if state.status == "exited" else RECENT
-            if error := _read(topology, name, since):
-                mended = remedy(error, node, has_data=name in (*topology.pg, *topology.etcd))
-                yield f"{name} ne démarre pas ({error}) : {mended}"
+            since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
+            if error := _logged_error(topology, name, since):
+                advice = remedy(error, node, has_data=name in (*topology.pg, *topology.etcd))
+                yield f"{name} ne démarre pas ({error}) : {advice}"
 
 
-def _read(topology: Topology, name: str, since: str) -> str:
+def _logged_error(topology: Topology, name: str, since: str) -> str:
     for writer in (f"{name}-log", name) if name in topology.pg else (name,):
         with suppress(CitadelleError):
-            if error := last_error(engine.logs(topology.container(writer), since, LINES)):
+            if error := last_error(engine.logs(topology.container(writer), since, LOG_LINES)):
                 return error
     return ""

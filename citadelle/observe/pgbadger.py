@@ -1,7 +1,7 @@
-"""A pgBadger report of the nodes' logs: slow queries, lock waits, errors, temporary files.
+"""Build a pgBadger report of the nodes' logs: slow queries, lock waits, errors, temporary files.
 
-The logs hold what applications wrote, and pgBadger 13 copies much of it as it is into its HTML and
-its scripts: it only gets escaped text, runs confined, and its page may call nobody.
+The logs hold text from applications, and pgBadger 13 copies much of it unescaped into its HTML and
+scripts. It therefore gets only escaped text, runs confined, and its page may make no request.
 """
 
 from __future__ import annotations
@@ -23,30 +23,32 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe import trail
 
-# What pgBadger reads of a line: names, then texts.
+# pgBadger reads these fields of a log entry: names, free texts, and values that PostgreSQL sets.
 NAMES = ("user", "dbname", "application_name", "remote_host", "backend_type")
 TEXTS = ("message", "detail", "hint", "context", "statement", "internal_query")
 OURS = ("timestamp", "pid", "error_severity", "state_code")
-# It finds the end of a text by a regular expression, at the first « "} », and leaves backslashes
-# doubled. Named entities: it would take a number for a query's value.
+# pgBadger ends a text at the first `"}` and leaves backslashes doubled, so both are escaped. The
+# entities are named, because it would mistake a numeric one for a literal of the query.
 IN_TEXT = str.maketrans({"}": "&rbrace;", "\\": "&bsol;"})
 IN_NAME = str.maketrans({"'": "&apos;", '"': "&quot;", "\n": " ", "\r": " "})
-# The data of a pie chart, in a script. Its labels also come from messages, whose quotes must stay:
-# they tell a query's values.
+# This matches a pie chart's data in a script. Labels can come from messages, whose quotes must stay
+# unescaped because they mark the literals of a query.
 PIE = re.compile(r"^(var data_\d+ = )\[ (\['.*) \];$", re.MULTILINE)
 SLICE = re.compile(r"\['(.*?)', (\d+(?:\.\d+)?)\]")
-# PgBouncer ends application_name with the client's port: each connection would be an application.
+# PgBouncer appends the client's port to application_name, which would split one application in
+# many.
 CLIENT_PORT = re.compile(r"( - \S+):\d+$")
 SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute)")
 AUDITED = f'"file_name":"{trail.SOURCE}"'.encode()
 OPTIONS = (
     *("--format=jsonlog", "--extension=html", "--outfile=-", "--quiet", "--title=Citadelle (UTC)"),
-    # Its formatter would part the entities.
+    # The SQL formatter would split the HTML entities.
     "--no-prettify",
 )
-# It keeps each distinct query and message in memory.
+# pgBadger keeps each distinct query and message in memory.
 MEMORY_MB = 1024
-# Scripts, styles and fonts are in the page. No form: its own would post a plan to a public site.
+# Scripts, styles and fonts are inline. Forms are blocked: pgBadger's would post a query plan to a
+# public site.
 POLICY = (
     "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; "
     "img-src data:; font-src data:; form-action 'none'; base-uri 'none'"
@@ -55,21 +57,21 @@ POLICY = (
 
 @dataclass
 class Counts:
-    """What was given to pgBadger so far."""
+    """The number of log lines, and of slow queries, that were spooled so far."""
 
     lines: int = 0
     slow: int = 0
 
 
 def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
-    """Yield a node's log since a moment, for one database or all; the node may be stopped."""
+    """Yield a node's log entries since ``start``, for one database or all; it may be stopped."""
     reader = trail._reader(cluster, node, start, '"timestamp"')
     with streams.command(reader) as stream:
         yield from entries(stream, start, database)
 
 
 def entries(lines: Iterable[bytes], start: datetime, database: str) -> Iterator[dict[str, Any]]:
-    """Yield the lines to report on: not the audit trail, which has the values of parameters."""
+    """Yield the entries to report on, without the audit trail, which holds parameter values."""
     first = f"{start:%Y-%m-%d %H:%M:%S}"
     for line in lines:
         if AUDITED in line:
@@ -83,7 +85,7 @@ def entries(lines: Iterable[bytes], start: datetime, database: str) -> Iterator[
 
 
 def spool(found: Iterable[dict[str, Any]], file: IO[bytes], counts: Counts) -> None:
-    """Write lines as pgBadger may read them, and count them."""
+    """Write the entries, escaped, to pgBadger's input file, and count them."""
     for entry in found:
         line = json.dumps(escaped(entry), ensure_ascii=False, separators=(",", ":"))
         file.write(f"{line}\n".encode())
@@ -92,7 +94,7 @@ def spool(found: Iterable[dict[str, Any]], file: IO[bytes], counts: Counts) -> N
 
 
 def escaped(entry: dict[str, Any]) -> dict[str, Any]:
-    """Return what pgBadger reads of a line, where nothing that a client chose is markup."""
+    """Return the fields that pgBadger reads, with all client-controlled text escaped."""
     safe = {key: entry[key] for key in OURS if key in entry}
     for key in (key for key in (*NAMES, *TEXTS) if key in entry):
         text = html.escape(entry[key], quote=False).translate(IN_TEXT)
@@ -101,7 +103,7 @@ def escaped(entry: dict[str, Any]) -> dict[str, Any]:
 
 
 def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
-    """Return the page of what was spooled; pgBadger runs on this machine, however long it takes."""
+    """Run pgBadger on the spooled lines, on this machine and with no timeout; return its page."""
     lines.seek(0)
     alone = Confined(
         compose.image(cluster, "tools"),
@@ -112,7 +114,7 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
         logged=False,
         low_priority=True,
         labels=labels(cluster),
-        init=True,  # as process 1 it would hear no Ctrl-C
+        init=True,  # as process 1, pgBadger would ignore Ctrl-C
     )
     argv = alone.command("pgbadger", *OPTIONS, "-", stdin=True)
     try:
@@ -127,21 +129,21 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
 
 
 def finished(page: str, head: Head) -> str:
-    """Return pgBadger's page with our policy, and what the index of the reports reads."""
+    """Add the Content-Security-Policy and the report index's metadata to pgBadger's page."""
     before, opening, rest = page.partition("<head>")
     if not opening or "</html>" not in rest:
         raise CitadelleError("pgBadger n'a pas écrit de page entière : réduisez --since.")
     date = head.date.isoformat(timespec="seconds")
-    said = {"title": head.title, "date": date, "kept": "", "verdict": head.verdict}
+    metadata = {"title": head.title, "date": date, "kept": "", "verdict": head.verdict}
     tags = [
         '<meta charset="utf-8">',
         f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">',
-        *(f'<meta name="citadelle-{k}" content="{html.escape(v)}">' for k, v in said.items()),
+        *(f'<meta name="citadelle-{k}" content="{html.escape(v)}">' for k, v in metadata.items()),
     ]
     return "\n".join((before + opening, *tags, PIE.sub(_pie, rest)))
 
 
 def _pie(found: re.Match[str]) -> str:
-    """Write a chart's data again, as data."""
+    """Rewrite a pie chart's data as JSON, so that a label cannot inject script."""
     slices = [[label, float(value)] for label, value in SLICE.findall(found[2])]
     return f"{found[1]}{json.dumps(slices)};"

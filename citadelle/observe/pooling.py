@@ -1,4 +1,4 @@
-"""Who needs a session entry, and whether the session entries have enough connections."""
+"""Find the applications that need session pooling, and check that its pools are large enough."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from citadelle.model.topology import Topology
 
 Row = dict[str, Any]
 
-# docker/extension/needs.c; a PostgreSQL of an earlier release has no such setting.
+# docker/extension/needs.c provides this setting; an earlier release's PostgreSQL lacks it.
 NEEDS = """
 SELECT coalesce(json_agg(json_build_array(datname, rolname, application, kind, seconds)), '[]')
 FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)
@@ -25,7 +25,7 @@ FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)
 JOIN pg_database d ON d.oid = datid JOIN pg_roles r ON r.oid = usesysid;
 """
 ANSWER_SECONDS = 10
-# As in docker/watch/page/sessions.js.
+# docker/watch/page/sessions.js has the same table.
 KINDS = {
     "advisory lock": "verrou consultatif",
     "cursor": "curseur WITH HOLD",
@@ -46,8 +46,8 @@ def needs(cluster: Cluster) -> Iterator[Row]:
 
     def on(node: str) -> list[list[Any]]:
         with suppress(CitadelleError):  # `status` names a node that does not answer
-            said = postgres.run_sql(cluster.topology, node, NEEDS, seconds=ANSWER_SECONDS)
-            return list(json.loads(said))
+            output = postgres.run_sql(cluster.topology, node, NEEDS, seconds=ANSWER_SECONDS)
+            return list(json.loads(output))
         return []
 
     found: dict[tuple[str, str, str], list[tuple[str, int]]] = defaultdict(list)
@@ -61,7 +61,7 @@ def needs(cluster: Cluster) -> Iterator[Row]:
 
 
 def pool_rows(cluster: Cluster) -> Iterator[Row]:
-    """Yield the pools of every pooler that answers: `status` names the others."""
+    """Yield the pools of every pooler that answers; `status` reports those that do not."""
     shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
     for pooler in cluster.pgbouncer:
         with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
@@ -71,7 +71,7 @@ def pool_rows(cluster: Cluster) -> Iterator[Row]:
 
 
 def shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
-    """Yield one row if a pooler alone would be nearly full with today's session clients."""
+    """Yield one row if the current session clients would nearly fill a single pooler."""
     clients: Counter[str] = Counter()
     for row in rows:
         if row["shares_sessions"]:

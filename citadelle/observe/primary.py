@@ -1,4 +1,4 @@
-"""What only the primary can tell of a replica that waits, a copy that fails, a refused login."""
+"""Ask the primary why a replica waits, a copy fails or a login is refused."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ from citadelle.clients import engine, postgres
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
 
-LOOK_SECONDS, SHOWN = 6, 5
-# Over 64 subtransactions that wrote: until it ends, a standby that starts has no snapshot.
+QUERY_SECONDS, MAX_SHOWN = 6, 5
+# This finds transactions with over 64 writing subtransactions: a standby that starts gets no
+# snapshot until they end.
 OVERFLOWED = """
 SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
   usename, extract(epoch FROM clock_timestamp() - xact_start)) ORDER BY xact_start), '[]')
@@ -35,16 +36,16 @@ UNREADABLE = (
 )
 
 
-def _rows(topology: Topology, leader: str, sql: str) -> list[Any]:
+def _primary_rows(topology: Topology, leader: str, sql: str) -> list[Any]:
     try:
-        return [*json.loads(postgres.run_sql(topology, leader, sql, seconds=LOOK_SECONDS))]
-    except CitadelleError:  # a primary that does not answer is told elsewhere
+        return [*json.loads(postgres.run_sql(topology, leader, sql, seconds=QUERY_SECONDS))]
+    except CitadelleError:  # a primary that does not answer is reported elsewhere
         return []
 
 
 def awaited(topology: Topology, leader: str, starting: Sequence[str]) -> Iterator[str]:
     """Yield, in French, the transactions that these replicas wait for."""
-    for pid, _, database, role, seconds in _rows(topology, leader, OVERFLOWED)[:SHOWN]:
+    for pid, _, database, role, seconds in _primary_rows(topology, leader, OVERFLOWED)[:MAX_SHOWN]:
         yield printable(
             f"{', '.join(starting)} attend, pour s'ouvrir, la fin d'une transaction de plus de 64 "
             f"savepoints sur {leader} : base {database}, rôle {role}, depuis {duration(seconds)}, "
@@ -55,27 +56,29 @@ def awaited(topology: Topology, leader: str, starting: Sequence[str]) -> Iterato
 def expiring(topology: Topology, leader: str) -> list[str]:
     """Return, in French, the roles whose password has expired, or soon will."""
     found, now = [], datetime.now(UTC)
-    for role, seconds in _rows(topology, leader, EXPIRING):
+    for role, seconds in _primary_rows(topology, leader, EXPIRING):
         end = datetime.fromtimestamp(max(float(seconds), 0), UTC)
         day = shown(end, topology.settings)
         state = f"expire le {day}"
         if end <= now:
             state = f"a expiré le {day}, d'où « SASL authentication failed »"
-        remedy = (
+        advice = (
             "changez expires dans databases.yml puis « invoke up », ou ALTER ROLE … VALID UNTIL"
         )
-        found.append(printable(f"le rôle {role} {state} : {remedy}"))
+        found.append(printable(f"le rôle {role} {state} : {advice}"))
     return found
 
 
 def unreadable(topology: Topology, leader: str) -> list[str]:
-    """Return, in French, the files that would end a copy or a backup of the primary."""
+    """Return, in French, the unreadable files that would fail a copy or a backup of the primary."""
     with suppress(CitadelleError):
-        script = f"timeout {LOOK_SECONDS / 2} {UNREADABLE} | head -n {SHOWN}"
-        said = engine.execute(topology.container(leader), "sh", "-c", script, seconds=LOOK_SECONDS)
+        script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"
+        output = engine.execute(
+            topology.container(leader), "sh", "-c", script, seconds=QUERY_SECONDS
+        )
         return [
             f"{leader} ne peut pas lire {printable(line.partition(' ')[2])}, dans ses données : ni "
             "sauvegarde, ni copie, ni pg_rewind. Sortez-en ce fichier, ou corrigez ses droits"
-            for line in said.splitlines()
+            for line in output.splitlines()
         ]
     return []

@@ -1,4 +1,4 @@
-"""Signs that a node still advances in crash recovery, replay, pg_rewind or a copy."""
+"""Detect that a node still advances in crash recovery, WAL replay, pg_rewind or a copy."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from citadelle.clients import engine
 from citadelle.model.topology import Topology
 
 ANSWER_SECONDS = 10
-# Of each process: its processor time in ticks (proc_pid_stat(5)), then its title.
+# This prints each process's CPU time in ticks (proc_pid_stat(5)), then its title.
 PROCESSES = r"""
 for process in /proc/[0-9]*; do
   read -r stat < "$process/stat" || continue
@@ -28,17 +28,17 @@ STREAMS = re.compile(r"^\d+ postgres: \S+ walreceiver", re.MULTILINE)
 
 
 def marks(topology: Topology) -> set[str]:
-    """Return marks of which a new one is progress; work that fails in a loop repeats its own."""
+    """Return progress markers: a new one means progress, while a failing loop repeats its own."""
     found: set[str] = set()
     for node in topology.pg:
         with suppress(CitadelleError):
             container = topology.container(node)
-            said = engine.execute(container, "sh", "-c", PROCESSES, seconds=ANSWER_SECONDS)
-            found |= {f"{node} {mark}" for mark in of(said)}
+            output = engine.execute(container, "sh", "-c", PROCESSES, seconds=ANSWER_SECONDS)
+            found |= {f"{node} {mark}" for mark in of(output)}
     return found
 
 
 def of(processes: str) -> set[str]:
-    """Return one node's; a replica that streams replays for ever, which mends nothing."""
+    """Return one node's markers; the endless replay of a streaming replica does not count."""
     replayed = [] if STREAMS.search(processes) else REPLAY.findall(processes)
     return {*replayed, *map(" ".join, WORK.findall(processes))}

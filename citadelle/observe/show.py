@@ -1,4 +1,4 @@
-"""What the operator asks to see: tables and texts, nothing is changed."""
+"""Format what the commands display: the status table, certificates, images, logs and files."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from citadelle.model.topology.inventory import kind_of
 from citadelle.observe import words
 from citadelle.observe.snapshot import Status
 
-# Only at its beginning is a line PostgreSQL's own: a pooler writes what its clients are called.
+# An entry is PostgreSQL's only if it starts the line: a pooler logs names that clients choose.
 POSTGRESQL = re.compile(r'(?P<name>(\S+ +\| )?)(?P<entry>\{"timestamp":.*\})', re.DOTALL)
 
 
 def issued(found: Sequence[pki.Issued], *, detail: bool) -> Iterator[str]:
-    """Yield what was issued and why: a line for each plane, or for each certificate."""
+    """Yield which certificates were issued and why, by plane or, with ``detail``, one by one."""
     if detail:
         yield from (f"{certificate.file} ({certificate.reason})" for certificate in found)
         return
@@ -55,7 +55,7 @@ def certificates(rows: Sequence[pki.Row], *, detail: bool) -> Table:
 
 
 def images(sizes: Mapping[str, int]) -> Table:
-    """Return the images and their sizes; layers that they share count in each."""
+    """Return a table of the images and their sizes; a shared layer counts in each image."""
     title = "Taille (Mo)"
     grid = progress.table("Images", "Image", title, numbers=(title,))
     for name, number in sizes.items():
@@ -64,9 +64,9 @@ def images(sizes: Mapping[str, int]) -> Table:
 
 
 def psql_arguments(topology: Topology, path: str, database: str = "", user: str = "") -> list[str]:
-    """Return psql's arguments for a path, as seen from the tools container.
+    """Return psql's arguments for a connection path, as seen from the tools container.
 
-    By default, those of APP_DATABASE and of the database's owner.
+    The database defaults to APP_DATABASE, and the user to the database's owner.
     """
     s = topology.settings
     owner = s.databases[database := declared(s, database)]
@@ -84,30 +84,30 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
         f"--host={','.join(hosts)}",
         f"--port={port}",
         f"--username={user or owner}",
-        # A bare name with « = » would be taken for parameters. Without a terminal, psql would
-        # take its input to be in the database's encoding.
+        # A bare name that contains "=" would be parsed as a connection string. Without a terminal,
+        # psql would assume that its input is in the database's encoding.
         f"--dbname=dbname={quoting.conninfo(pooled.get(path, database))} client_encoding=UTF8",
     ]
 
 
 def declared(s: Settings, database: str) -> str:
-    """Return the database that ``--base`` names, APP_DATABASE without it; else CitadelleError."""
+    """Return the database that ``--base`` names, or APP_DATABASE; raise if it is not declared."""
     if (name := unicodedata.normalize("NFC", database) or s.app_database) not in s.databases:
         raise CitadelleError(f"Pas une base déclarée : {name} ({', '.join(s.databases)}).")
     return name
 
 
 def writers(node: str) -> list[str]:
-    """Return the containers in whose logs a node speaks: a PostgreSQL's own is kept beside it."""
+    """Return the containers that hold a node's logs; PostgreSQL's are in its ``-log`` container."""
     return [node, f"{node}-log"] if kind_of(node) == "pg" else [node] if node else []
 
 
-# Compose begins each line so, whatever --ansi says (2.26).
+# Compose 2.26 starts each line with this escape sequence, whatever --ansi says.
 ERASE = "\x1b[2K"
 
 
 def log_line(line: str) -> str:
-    """Return a line of `compose logs` for a terminal, PostgreSQL's JSON as people read it."""
+    """Make a line of `compose logs` safe for a terminal, and turn PostgreSQL's JSON into text."""
     line = line.rstrip("\n").removeprefix(ERASE)
     if not (found := POSTGRESQL.fullmatch(line)):
         return progress.printable(line)
@@ -115,22 +115,22 @@ def log_line(line: str) -> str:
     names = ("timestamp", "pid", "user", "dbname", "remote_host", "application_name")
     who = " ".join(str(entry[name]) for name in names if name in entry)
     more = "".join(f" ({entry[name]})" for name in ("detail", "hint", "context") if name in entry)
-    said = f"{who} {entry['error_severity']}:  {entry['message']}{more}"
-    return progress.printable(found["name"] + said)
+    text = f"{who} {entry['error_severity']}:  {entry['message']}{more}"
+    return progress.printable(found["name"] + text)
 
 
 def rendered(cluster: Cluster, node: str, file: str) -> str:
-    """Return the rendered files of one container or all, secrets as ``<NAME>``."""
+    """Return the rendered files of one container or of all, with secrets shown as ``<NAME>``."""
     masked = dataclasses.replace(cluster.topology, settings=cluster.settings.masked())
-    known = [reader.name for reader in cluster.topology.consumers]
+    known = [consumer.name for consumer in cluster.topology.consumers]
     if node and node not in known:
         raise CitadelleError(f"Conteneur inconnu : {node} (connus : {', '.join(known)}).")
     blocks = []
-    for reader in cluster.topology.consumers:
-        if node in ("", reader.name):
-            for path, text in render.files(masked, reader, pki.fingerprint(cluster.home)).items():
+    for consumer in cluster.topology.consumers:
+        if node in ("", consumer.name):
+            for path, text in render.files(masked, consumer, pki.fingerprint(cluster.home)).items():
                 if file in ("", path):
-                    blocks.append(f"### {reader.name} : /etc/citadelle/{path}\n{text}")
+                    blocks.append(f"### {consumer.name} : /etc/citadelle/{path}\n{text}")
     if not blocks:
         raise CitadelleError(f"Fichier inconnu : {file} (sans --file : tous, avec leurs noms).")
     return "\n".join(blocks)
@@ -147,26 +147,26 @@ def cluster(status: Status) -> Table:
         address = _address(status.topology, etcd.name, "dcs")
         dc = status.topology.datacenter(etcd.name)
         silent = "inconnu" if status.containers[etcd.name] == UNKNOWN else "muet"
-        health = _state(etcd.healthy, "sain" if etcd.healthy else etcd.alarm or silent)
+        health = _red_unless(etcd.healthy, "sain" if etcd.healthy else etcd.alarm or silent)
         grid.add_row(etcd.name, dc, role, health, "", "", address)
     for member in status.members:
         _add_member(grid, status, member)
     for node in (*status.topology.haproxy, *status.topology.pgbouncer):
-        _add_entrance(grid, status, node)
+        _add_proxy(grid, status, node)
     remarks = [*_remarks(status), f"Sur ce poste : Citadelle {release.current()}."]
     grid.caption, grid.caption_justify = "\n".join(remarks), "left"
     return grid
 
 
 def _address(topology: Topology, node: str, network: str) -> str:
-    """Return where a node is: on several machines, the address of its own."""
+    """Return a node's address; on several machines, this is the address of its machine."""
     return (
         topology.machine(node).address if topology.several else f"{topology.address(node, network)}"
     )
 
 
 def _remarks(status: Status) -> list[str]:
-    found = [_promotable(status), _succession(status)]
+    found = [_promotable(status), _fast_failover(status)]
     if address := status.topology.vip:
         holders = ", ".join(status.vip_holders) or "aucune machine joignable"
         found.append(f"Adresse virtuelle {address} : portée par {holders}.")
@@ -189,14 +189,14 @@ def _remarks(status: Status) -> list[str]:
 
 
 def _promotable(status: Status) -> str:
-    """Return, in words, who could take over now without losing an acknowledged write."""
+    """Return a sentence that names the nodes that could be promoted without data loss."""
     found = [m.name for m in status.members if status.promotable_without_loss(m)]
     shown = ", ".join(f"{name} ({status.topology.datacenter(name)})" for name in found)
     return f"Promouvable sans perte en ce moment : {shown or 'aucun nœud'}."
 
 
-def _succession(status: Status) -> str:
-    """Return, in words, what a primary that falls silent would cost."""
+def _fast_failover(status: Status) -> str:
+    """Return a sentence that says whether a standby is ready for a fast failover."""
     s = status.topology.settings
     if any(member.alarm for member in status.etcd):
         return "Aucune bascule tant qu'etcd n'écrit pas."
@@ -208,12 +208,12 @@ def _succession(status: Status) -> str:
     return f"Personne ne surveille le primaire{why} : muet, il coûterait {s.patroni_ttl} s."
 
 
-def _state(good: bool, word: str) -> str:  # a colour
+def _red_unless(good: bool, word: str) -> str:
     return word if good else f"[red]{progress.plain(word)}[/]"
 
 
 def _lag(behind: int | None, seconds: float | None) -> str:
-    """Return bytes and seconds; what is unknown is a question mark, never a zero."""
+    """Format a lag in bytes and seconds; an unknown value is a question mark, never a zero."""
     shown = "?" if seconds is None else decimal(seconds)
     return f"{'? o' if behind is None else size(behind)}, {shown} s"
 
@@ -225,21 +225,21 @@ def _add_member(grid: Table, status: Status, member: Member) -> None:
         progress.plain(member.name),
         status.topology.datacenter(member.name) if known else "?",
         progress.plain(words.role(member.role)),
-        _state(member.state == good, words.state(member.state)),
+        _red_unless(member.state == good, words.state(member.state)),
         str(member.timeline or "?"),
         _lag(member.lag_bytes, status.lag_seconds(member)),
         _address(status.topology, member.name, "pg") if known else "?",
     )
 
 
-def _add_entrance(grid: Table, status: Status, node: str) -> None:
+def _add_proxy(grid: Table, status: Status, node: str) -> None:
     points = [e for e in status.topology.endpoints if e.node == node]
     health = status.containers[node]
     grid.add_row(
         node,
         status.topology.datacenter(node),
         "PgBouncer" if node in status.topology.pgbouncer else "HAProxy",
-        _state(health == "healthy", words.state(health)),
+        _red_unless(health == "healthy", words.state(health)),
         "",
         "",
         " ".join(str(e.port) for e in points),

@@ -1,4 +1,4 @@
-"""The state of the cluster at one moment: its problems, its warnings and its stable JSON."""
+"""The state of the cluster at one moment, with its problems, its warnings and its JSON form."""
 
 from __future__ import annotations
 
@@ -20,55 +20,55 @@ from citadelle.observe import diagnosis, words
 from citadelle.observe.operations.maintenance_state import Maintenance
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
-# What a new replica cures.
+# Adding a replica solves this problem, so some operations tolerate it.
 NO_STANDBY = "pas de réplica synchrone"
 CLOSED = "son port est fermé"
 
 
 @dataclass(frozen=True)
 class Status:
-    """What was seen at one moment."""
+    """The observed state of the cluster. The messages that it holds are in French."""
 
     topology: Topology
     ca: str
     members: list[Member]
     etcd: list[EtcdMember]
     containers: dict[str, str]
-    # By replica; one whose lag is unknown is absent.
+    # The lag of each replica; a replica whose lag is unknown is left out.
     seconds: dict[str, float] = field(default_factory=dict)
-    # Patroni's maintenance mode.
+    # Whether Patroni is in maintenance mode.
     paused: bool = False
-    # Containers that the engine failed to start again.
+    # The containers that the engine failed to restart.
     unstarted: list[str] = field(default_factory=list)
-    # Poolers that run and let no application in, and why (French).
+    # The running poolers that accept no application, each with the reason.
     refusals: dict[str, str] = field(default_factory=dict)
-    # Load balancers that refused connections lately, and why (French).
+    # Warnings on the load balancers that recently refused connections.
     crowded: list[str] = field(default_factory=list)
-    # Poolers that have paused databases (French).
+    # Warnings on the poolers that have paused databases.
     held: list[str] = field(default_factory=list)
     expiry: str | None = None
-    # The images that run, by their identifiers.
+    # The IDs of the images in use.
     running: set[str] = field(default_factory=set)
-    # Up to which day the images surely hold Debian's corrections.
+    # The day up to which the images are known to include Debian's security updates.
     packages: date | None = None
-    # Which primary each standby watches, to succeed it (docs/succession.md).
+    # The primary that each standby's failover agent monitors (docs/succession.md).
     watched: dict[str, str] = field(default_factory=dict)
-    # Machines that do not answer, and what is said of it: nothing is known of what is there.
+    # The unreachable machines, each with its message; their containers' state is unknown.
     silent: dict[str, str] = field(default_factory=dict)
-    # What the last vault lacks (French).
+    # A warning on what the last vault lacks.
     unkept: str | None = None
-    # What the repository of backups holds; None without one that answers.
+    # The contents of the backup repository; None if there is none or it does not answer.
     saved: repository.Repository | None = None
-    # What was begun, or should be tried: a drill, a change of version or of authority (French).
+    # Warnings on unfinished or overdue work, such as a restore drill, an upgrade or a CA rotation.
     unfinished: list[str] = field(default_factory=list)
-    # What needs a person, each with its command (French); and the nodes with damaged pages.
+    # The problems that need an operator, each with its command; then the damaged nodes.
     causes: list[str] = field(default_factory=list)
     damaged: list[str] = field(default_factory=list)
-    # The machines that have the virtual address.
+    # The machines that hold the virtual address.
     vip_holders: list[str] = field(default_factory=list)
-    # What the engine says of each container.
+    # The engine's description of each container.
     inspected: dict[str, Container] = field(default_factory=dict, repr=False)
-    # That changes wait, or that the cluster has drifted (French).
+    # Warnings that changes are pending, or that the cluster has drifted.
     pending: list[str] = field(default_factory=list)
     maintenance: Maintenance | None = None
 
@@ -84,7 +84,7 @@ class Status:
 
     @property
     def better_etcd_leader(self) -> str | None:
-        """The etcd member that had better lead; after a failover nobody has moved it yet."""
+        """The etcd member that should be leader, if the current one is badly placed."""
         return (
             diagnosis.better_etcd_leader(self.topology, self.leader, self.etcd)
             if self.leader
@@ -93,25 +93,25 @@ class Status:
 
     @property
     def failover_candidates(self) -> list[str]:
-        """Who would succeed the primary within seconds, should it fall silent."""
+        """The standbys that would take over within seconds if the primary stopped answering."""
         if any(member.alarm for member in self.etcd):
             return []
-        return [node for node, whom in self.watched.items() if whom == self.leader]
+        return [node for node, target in self.watched.items() if target == self.leader]
 
     @property
     def closed(self) -> list[str]:
-        """The poolers that run, and do not listen on their published port."""
+        """The running poolers that do not listen on their published port."""
         return [pooler for pooler, reason in self.refusals.items() if reason.startswith(CLOSED)]
 
     def lag_seconds(self, member: Member) -> float | None:
-        """Return how late a member's data are, in seconds; None when unknown."""
+        """Return a member's replication lag in seconds, or None if it is unknown."""
         return 0.0 if member.role == "leader" else self.seconds.get(member.name)
 
     def promotable_without_loss(self, member: Member) -> bool:
-        """Tell whether it could take over now with every acknowledged write.
+        """Return whether a member could be promoted now without losing an acknowledged write.
 
-        Every commit waited for it (Patroni's role comes from ``/sync`` in etcd, also while there
-        is no primary), its PostgreSQL runs undamaged, etcd writes, and .env does not bar it.
+        It must be the synchronous standby (Patroni reads that role from ``/sync`` in etcd, even
+        without a primary), running and undamaged. etcd must accept writes, and .env must allow it.
         """
         ready = member.role == "sync_standby" and member.state in ("streaming", "running")
         ready &= member.name not in self.damaged and not any(m.alarm for m in self.etcd)
@@ -119,7 +119,7 @@ class Status:
 
     @property
     def new_containers(self) -> list[str]:
-        """The containers that a running node lacks: this version has them, or .env, since then."""
+        """The containers that existing nodes lack, because a new version or .env added them."""
         return [
             container.name
             for container in self.topology.containers
@@ -128,9 +128,9 @@ class Status:
         ]
 
     def problems(self, but: Collection[str] = ()) -> list[str]:
-        """Return what keeps the cluster from being healthy, in French; empty when it is.
+        """Return, in French, what keeps the cluster from being healthy.
 
-        ``but`` are containers that need not run.
+        ``but`` lists the containers that need not run.
         """
         found = [*self.causes, *containers.without_disk(self.inspected)]
         found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
@@ -147,7 +147,7 @@ class Status:
         return found + replication_problems(self.topology, self.members, self.paused)
 
     def summary(self) -> list[str]:
-        """Return the problems for a person: without the symptoms of a lost or drained site."""
+        """Return the problems to display, without the symptoms of a lost site or drained nodes."""
         lost = diagnosis.lost_sites(self.topology, self.containers)
         if lost and not self.leader:
             return self.causes
@@ -155,9 +155,9 @@ class Status:
         return [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
 
     def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
-        """Return itself; CitadelleError when it has other problems than ``but``.
+        """Return this status, or raise CitadelleError if it has a problem that is not in ``but``.
 
-        With ``complete`` false, containers that this version adds to nodes may be absent.
+        If ``complete`` is false, the containers that this version adds to nodes may be absent.
         """
         found = self.problems(() if complete else self.new_containers)
         if problems := "; ".join(problem for problem in found if problem not in but):
@@ -165,7 +165,7 @@ class Status:
         return self
 
     def warnings(self) -> list[str]:
-        """Return what will need somebody, in French: choices of places, refused clients, ends."""
+        """Return, in French, what will need attention: placement, refusals, backups, expiries."""
         return [
             *([str(self.maintenance)] if self.maintenance else []),
             *inventory_rules.warned(self.topology),
@@ -191,7 +191,8 @@ class Status:
             "unstarted": self.unstarted,
             "endpoints": endpoints,
             "ca": self.ca,
-            # Constant since the pods replace a dead primary; scripts may still read it.
+            # This value is constant, as the pods handle failover; it stays for scripts that read
+            # it.
             "fencer": {"wanted": False, "running": False},
             "packages_as_of": str(self.packages) if self.packages else None,
             "succession": {

@@ -1,4 +1,4 @@
-"""Collects the state of the cluster from its components."""
+"""Collect the state of the cluster from its components."""
 
 from __future__ import annotations
 
@@ -27,20 +27,21 @@ from citadelle.pki.site import service
 
 
 def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
-    """Look at what :meth:`Status.problems` goes by, and at nothing else: whoever waits asks often.
+    """Collect only what :meth:`Status.problems` needs, since wait loops call this often.
 
-    What does not answer is reported, not raised. ``looked``: what the engines have just said.
+    A component that does not answer is reported in the result, and raises nothing. ``looked`` is a
+    recent inspection of the containers, if the caller has one.
     """
     ca = pki.clients_file(cluster.home)
     shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
-    # First: who does not answer is not waited for again.
+    # Inspect the containers first, so that later calls do not wait for an unreachable machine.
     found, silent = looked or containers.look(cluster)
     members, paused = Patroni(cluster).view()
     states = containers.words(cluster.topology, found, silent)
     leader = next((m.name for m in members if m.role == "leader"), None)
     starting = [m.name for m in members if m.state == "starting"]
     voters, state = Etcd(cluster).members(), None
-    with suppress(CitadelleError):  # etcd's own problems are told
+    with suppress(CitadelleError):  # etcd's problems are reported separately
         state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
     return Status(
         maintenance=state,
@@ -64,7 +65,7 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
 
 
 def observe(cluster: Cluster, seen: Status | None = None) -> Status:
-    """Look at every component once; ``seen`` is its health, if the caller has it."""
+    """Collect the full status; ``seen`` is the result of `health`, if the caller has it."""
     seen = seen or health(cluster)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
     poolers = [p for p in cluster.pgbouncer if seen.containers[p] == "healthy"]
@@ -72,17 +73,17 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
         seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
-        held = pool.submit(_held, cluster, poolers)
+        held = pool.submit(_paused_databases, cluster, poolers)
         asked = [seen.leader] if seen.leader else []
         files = [pool.submit(primary.unreadable, cluster.topology, node) for node in asked]
         roles = [pool.submit(primary.expiring, cluster.topology, node) for node in asked]
-        crowded = list(_crowded(cluster, balancers))
+        crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
     try:
         keys = dcs.read(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
-    except CitadelleError as error:  # silent members are among the problems already
+    except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
         keys, causes = dcs.Keys(), [diagnosis.ETCD_LOST] if blank else []
     return replace(
@@ -93,7 +94,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         expiry=pki.expiry(cluster),
         packages=packages.result(),
         watched=keys.below("succession/"),
-        # Under an alarm, no key is written any more: they say nothing of now.
+        # During an etcd alarm no key is updated, so the causes read from the keys are stale.
         causes=[
             *_failures(seen),
             *seen.causes,
@@ -126,7 +127,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
 
 
 def _failures(seen: Status) -> Iterator[str]:
-    """Yield the datacentres that are lost, and why components do not start."""
+    """Yield the lost sites, the machines' faults, and why containers do not start."""
     quorum = any(member.healthy for member in seen.etcd)
     for name, nodes in diagnosis.lost_sites(seen.topology, seen.containers).items():
         if not (seen.leader and {*nodes} <= {*seen.drained}):
@@ -142,7 +143,7 @@ def _failures(seen: Status) -> Iterator[str]:
 def _refusals(
     cluster: Cluster, poolers: Iterable[str], leader: str | None
 ) -> Iterator[tuple[str, str]]:
-    """Yield the poolers that let no application in, and why; without a primary, all wait."""
+    """Yield the poolers that accept no application, and why; logins need a primary to be tried."""
     for pooler in poolers:
         if not pgbouncer.listens(cluster.topology, pooler):
             yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
@@ -150,11 +151,11 @@ def _refusals(
             yield pooler, f"l'application n'entre pas ({reason})"
 
 
-def _held(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
-    """Return which poolers have paused databases: a warning, since a switchover pauses them too."""
+def _paused_databases(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
+    """Return a warning, not a problem, for paused databases: a switchover pauses them too."""
     found = []
     for pooler in poolers:
-        # One that does not answer is among the problems already.
+        # A pooler that does not answer is already reported as a problem.
         with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
             if names := pgbouncer.held(console):
                 more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
@@ -165,8 +166,8 @@ def _held(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
     return found
 
 
-def _crowded(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:
-    """Yield which load balancers refused applications lately, and what would let them in."""
+def _refused_connections(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:
+    """Yield the load balancers that recently refused connections, with the limit that was hit."""
     topology, routing = cluster.topology, Routing(cluster)
     bounds = {
         REFUSED_ADDRESS: f"une adresse en avait plus de {topology.direct_per_address}",

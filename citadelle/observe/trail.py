@@ -1,6 +1,6 @@
-"""Who did what in PostgreSQL: pgAudit's lines and the refusals, of every node, in order.
+"""Search the audit trail: pgAudit's entries and PostgreSQL's refusals, from all nodes, in order.
 
-Read from the volumes: what a stopped node wrote, an old primary for one, counts as well.
+The logs are read from the volumes, so a stopped node, such as a former primary, is included.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from citadelle.model.parsing.variables import SECOND
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
-# Not let in, or without the right to (PostgreSQL 17 manual, appendix A).
+# These SQLSTATEs are failed logins and insufficient privileges (PostgreSQL 17 manual, appendix A).
 REFUSED = ("28", "42501")
-# Only pgAudit's own code bears its file's name; anybody can say « AUDIT: », by RAISE LOG.
+# Entries are recognised by their source file, because anybody can log "AUDIT:" with RAISE LOG.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
 SEARCH = programs.command("log/log_files.py")
 AGO = re.compile(r"(\d{1,4})([hj])")
-# How the application_name of an operator's superuser session begins; the line of its login, which
-# no later SET changes.
+# An operator's superuser session has an application_name with this prefix. The name is taken from
+# the login entry, which a later SET cannot change.
 OPERATOR = "exploitant:"
 LOGIN = re.compile(rf"connection authorized: .* application_name={OPERATOR}(\S+)")
 LOGIN_UID = Path("/proc/self/loginuid")
@@ -46,7 +46,7 @@ LOGIN_UID = Path("/proc/self/loginuid")
 
 @dataclass(frozen=True)
 class Act:
-    """One thing that somebody did, or was refused; ``entry`` is PostgreSQL's own line."""
+    """One audited action or refusal; ``entry`` is PostgreSQL's own log entry."""
 
     node: str
     entry: dict[str, Any]
@@ -54,22 +54,22 @@ class Act:
     kind: str
     target: str
     text: str
-    # Who opened this session of the superuser by `invoke psql`, as account@workstation.
+    # The person who opened this superuser session with `invoke psql`, as account@workstation.
     operator: str = ""
 
     @property
     def key(self) -> tuple[object, ...]:
-        """What pgAudit's lines about one act have in common: by class, and by named table."""
+        """The key for duplicates: pgAudit logs an action by class and by audited table."""
         return self.node, self.entry["session_id"], self.number, self.target
 
     @property
     def moment(self) -> datetime:
-        """When it was written."""
+        """The time of the log entry."""
         return datetime.fromisoformat(self.entry["timestamp"].replace(" UTC", "+00:00"))
 
     @property
     def json(self) -> str:
-        """PostgreSQL's whole line, and whose it is."""
+        """The whole log entry as JSON, with its node and its operator."""
         whose = {"node": self.node} | ({"operator": self.operator} if self.operator else {})
         return printable(json.dumps(whose | self.entry, ensure_ascii=False))
 
@@ -84,7 +84,7 @@ class Act:
 
 
 def signature() -> str:
-    """Return the application_name that names who runs this command, also under su or sudo."""
+    """Return an application_name that identifies the operator, even under su or sudo."""
     name = os.environ.get("SUDO_USER", "") if os.getuid() == 0 else ""
     with suppress(OSError, KeyError, ValueError, OverflowError):  # no login, as in a service
         name = pwd.getpwuid(int(LOGIN_UID.read_text(encoding="ascii"))).pw_name
@@ -95,7 +95,7 @@ def signature() -> str:
 
 
 def since(text: str) -> datetime:
-    """Return a moment from « 24h », « 7j », or a date in this machine's time zone."""
+    """Parse a start time: ``24h``, ``7j``, or a date in this machine's time zone."""
     if found := AGO.fullmatch(text):
         number = int(found[1])
         return datetime.now(UTC) - timedelta(**{"hours" if found[2] == "h" else "days": number})
@@ -110,11 +110,11 @@ def since(text: str) -> datetime:
 def search(
     cluster: Cluster, start: datetime, user: str = "", nodes: Sequence[str] | None = None
 ) -> Iterator[Act]:
-    """Yield what a role did since then, or all of them, in the order of time.
+    """Yield the events of one role, or of all, since ``start``, in chronological order.
 
-    On some ``nodes``, or on all.
+    ``nodes`` restricts the search to some nodes.
     """
-    # Its second account too: what it does is the role's.
+    # Include the role's second account, whose actions count as the role's own.
     names = (user, suffixed(user, SECOND)) if user else ()
     words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names]
     words = words or [*WORDS, f"application_name={OPERATOR}"]
@@ -131,7 +131,7 @@ def search(
 
 
 def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[str]:
-    """Return the command line of a container that reads a node's log, and can do nothing else."""
+    """Return the command line of a confined container that can only search a node's log."""
     volume = Volume(f"{cluster.name}_log-{node}", "/var/log/citadelle", read_only=True)
     reader = Confined(
         cluster.topology.there(compose.image(cluster, "log"), node),
@@ -143,11 +143,11 @@ def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[s
 
 
 def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:
-    """Yield the acts of a log. Who is refused may have given a name that is no UTF-8."""
+    """Yield the events of one node's log. A refused user name may not be valid UTF-8."""
     entries = (json.loads(line.decode(errors="replace")) for line in stream)
     operators: dict[str, str] = {}
     for entry in entries:
-        # Only the cluster's own accounts enter by the socket: nobody else signs as an operator.
+        # Only the cluster's own roles use the socket, so nobody else can pose as an operator.
         local = entry.get("remote_host") == "[local]"
         entering = local and entry.get("file_name") == "postinit.c"
         if entering and (login := LOGIN.search(entry["message"])):
@@ -155,12 +155,12 @@ def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:
         if act := act_of(node, entry):
             # The login may be in an older file.
             named = str(entry.get("application_name", "")) if local else ""
-            said = named.removeprefix(OPERATOR) if named.startswith(OPERATOR) else ""
-            yield replace(act, operator=operators.get(entry.get("session_id"), said))
+            claimed = named.removeprefix(OPERATOR) if named.startswith(OPERATOR) else ""
+            yield replace(act, operator=operators.get(entry.get("session_id"), claimed))
 
 
 def act_of(node: str, entry: dict[str, Any]) -> Act | None:
-    """Return what a line of the log tells, if it is an act."""
+    """Return the event that a log entry records, or None if it is no audit entry or refusal."""
     state = str(entry.get("state_code", ""))
     if state.startswith(REFUSED):
         return Act(node, entry, str(entry["line_num"]), REFUSAL, state, entry["message"])
@@ -172,7 +172,7 @@ def act_of(node: str, entry: dict[str, Any]) -> Act | None:
 
 
 def _audited(node: str, entry: dict[str, Any]) -> Act:
-    """Read pgAudit's own fields, in CSV (its README, « Format »); a cut line has fewer."""
+    """Parse pgAudit's CSV fields (its README, "Format"); a truncated entry has fewer of them."""
     fields = next(csv.reader([entry["message"].removeprefix(AUDIT)]))
     _, number, part, name, command, _, target, text, parameters = [*fields, *[""] * 9][:9]
     given = "" if parameters in ("", "<none>", "<not logged>") else f"  [{parameters}]"

@@ -1,6 +1,6 @@
-"""The kinds of events of the audit trail, as `invoke trace --kind` names them."""
+"""The kinds of audit events that `invoke trace --kind` accepts; kept apart so help loads fast."""
 
-# pgAudit's classes (its README, « pgaudit.log »); then what PostgreSQL itself refuses.
+# KINDS has pgAudit's classes (its README, "pgaudit.log"); REFUSAL is for PostgreSQL's refusals.
 KINDS = {
     "READ": "lecture",
     "WRITE": "écriture",

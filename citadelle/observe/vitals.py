@@ -1,6 +1,6 @@
-"""What the doctor goes by: figures of the primary, of each database, of the poolers.
+"""Collect statistics for `invoke doctor` from the primary, its databases and the poolers.
 
-Only the system's own views and functions are read, whatever the application called its objects.
+Only system views and functions are read, whatever names the application gave to its objects.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from citadelle.model.topology import Topology
 from citadelle.observe import pooling
 
 Row = dict[str, Any]
-# The rows of each query below, by its name.
+# This maps the name of each query below to its rows.
 Vitals = dict[str, list[Row]]
 
 SERVER = {
-    # Without a connection for applications: what a restore has kept, or left unfinished.
+    # A closed database (connection limit 0) was kept, or left unfinished, by a restore.
     "databases": """
         SELECT datname AS name, datconnlimit = 0 AS closed FROM pg_database
         WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
@@ -33,7 +33,7 @@ SERVER = {
         SELECT slot_name AS name, active, wal_status AS status,
             pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint AS bytes
         FROM pg_replication_slots WHERE NOT temporary""",
-    # Who meets an error starts again every five seconds.
+    # An apply worker that hits an error restarts every five seconds.
     "arrivals": """
         SELECT d.datname AS name, coalesce(w.last_msg_receipt_time IS NOT NULL
             AND (e.apply_error_count = 0 OR a.backend_start < now() - interval '30 s'), false)
@@ -74,7 +74,7 @@ DATABASE = {
         WHERE NOT i.indisvalid AND NOT EXISTS
             (SELECT FROM pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)
         ORDER BY 1 LIMIT 3""",
-    # The column that a sequence fills may end before the sequence does.
+    # A column's type may overflow before its sequence does.
     "sequences": """
         SELECT format('%I.%I', s.schemaname, s.sequencename) AS name,
             s.last_value / least(s.max_value, CASE a.atttypid
@@ -87,15 +87,15 @@ DATABASE = {
             LEFT JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
         WHERE s.increment_by > 0 AND s.last_value > 0 ORDER BY 2 DESC LIMIT 3""",
 }
-PATIENCE_SECONDS = 30
-# A sequence is not read while a migration holds it.
-BOUNDS = f"SET statement_timeout = '{PATIENCE_SECONDS}s'; SET lock_timeout = '2s';"
-# What psql has printed counts, also when it stops at an error.
-WHATEVER_ENDS = ("sh", "-c", '"$@" 2>&1 || true', "sh")
+QUERY_SECONDS = 30
+# The lock timeout avoids waiting for a sequence that a migration has locked.
+TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s';"
+# psql's output is used even when it stops at an error.
+IGNORE_EXIT_CODE = ("sh", "-c", '"$@" 2>&1 || true', "sh")
 
 
 def read(cluster: Cluster, primary: str) -> Vitals:
-    """Return all of it; CitadelleError when the primary does not answer."""
+    """Return all the statistics; raise CitadelleError if the primary does not answer."""
     topology, s = cluster.topology, cluster.settings
     found: Vitals = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
     there = declared.look(topology, primary)
@@ -107,42 +107,42 @@ def read(cluster: Cluster, primary: str) -> Vitals:
     found["pools"] = list(pooling.pool_rows(cluster))
     found["shortage"] = list(pooling.shortage(topology, found["pools"]))
     found["needs"] = [row for row in pooling.needs(cluster) if row["base"] in s.databases]
-    return found | _inside(topology, primary, names)
+    return found | _per_database(topology, primary, names)
 
 
 def _query(queries: Mapping[str, str]) -> str:
-    """Return SQL that prints the rows of all of them on one line."""
+    """Return SQL that prints the rows of all these queries as one line of JSON."""
     parts = ", ".join(
         f"'{name}', (SELECT coalesce(jsonb_agg(q), '[]') FROM ({query}) q)"  # noqa: S608  # ours
         for name, query in queries.items()
     )
-    return f"{BOUNDS} SELECT jsonb_build_object({parts});\n"
+    return f"{TIMEOUTS} SELECT jsonb_build_object({parts});\n"
 
 
-def _inside(topology: Topology, primary: str, names: list[str]) -> Vitals:
+def _per_database(topology: Topology, primary: str, names: list[str]) -> Vitals:
     """Return the rows of these databases, each with its ``base``; ``unseen`` has the failures."""
     found: Vitals = {kind: [] for kind in (*DATABASE, "unseen")}
     while names:
-        lines = _visited(topology, primary, names).split("\n")
+        lines = _query_databases(topology, primary, names).split("\n")
         answers = [json.loads(line) for line in lines if line.startswith('{"tables"')]
         for name, answer in zip(names, answers, strict=False):
             for kind, rows in answer.items():
                 found[kind] += [{**row, "base": name} for row in rows]
         if names := names[len(answers) :]:
-            said = [line for line in lines if "ERROR:" in line or "FATAL:" in line]
-            reason = said[-1].rpartition(":  ")[2] if said else "pas de réponse"
+            errors = [line for line in lines if "ERROR:" in line or "FATAL:" in line]
+            reason = errors[-1].rpartition(":  ")[2] if errors else "pas de réponse"
             found["unseen"].append({"base": names.pop(0), "reason": reason})
     return found
 
 
-def _visited(topology: Topology, primary: str, names: list[str]) -> str:
-    """Return what one psql prints, from one database to the next until one fails."""
+def _query_databases(topology: Topology, primary: str, names: list[str]) -> str:
+    """Run the queries in each database with a single psql, until one fails; return its output."""
     argv = [*postgres.psql_argv(topology, database=names[0]), "--quiet", "--tuples-only"]
     argv += ["--no-align", "--set=ON_ERROR_STOP=1", "--file=-"]
     sql = query = _query(DATABASE)
     for number, name in enumerate(names[1:]):
         argv.append(f"--set=base{number}=dbname={quoting.conninfo(name)}")
         sql += f'\\connect -reuse-previous=on :"base{number}"\n{query}'
-    seconds = PATIENCE_SECONDS * (len(names) + 1)
+    seconds = QUERY_SECONDS * (len(names) + 1)
     container = topology.container(primary)
-    return engine.execute(container, *WHATEVER_ENDS, *argv, stdin=sql.encode(), seconds=seconds)
+    return engine.execute(container, *IGNORE_EXIT_CODE, *argv, stdin=sql.encode(), seconds=seconds)

@@ -1,8 +1,8 @@
-"""What Patroni and the engine call a state or a role, as operators read it."""
+"""Translate the states and roles that Patroni and the engine report into French."""
 
 from __future__ import annotations
 
-# The primary has another name in each of Patroni's answers.
+# Patroni calls the primary "leader" or "primary", depending on the API endpoint.
 ROLES = {
     "leader": "primaire",
     "primary": "primaire",
@@ -10,7 +10,7 @@ ROLES = {
     "replica": "réplica",
 }
 STATES = {
-    # Patroni's (postgresql/misc.py, PostgresqlState), and what it says of a replica that runs.
+    # These are Patroni's states (postgresql/misc.py, PostgresqlState) and its replication states.
     "initializing new cluster": "se crée",
     "initdb failed": "création échouée",
     "creating replica": "se copie",
@@ -25,7 +25,7 @@ STATES = {
     "stopped": "arrêté",
     "stop failed": "arrêt échoué",
     "crashed": "tombé",
-    # The engine's, for a container that does not run, or that is not healthy.
+    # These are the engine's container states and health statuses.
     "created": "jamais démarré",
     "exited": "arrêté",
     "dead": "arrêté",
@@ -33,17 +33,17 @@ STATES = {
     "removing": "disparaît",
     "unhealthy": "malade",
     "healthy": "sain",
-    # Ours, for one whose holder has restarted, and one whose machine does not answer.
+    # These are Citadelle's: the pause container has restarted, or the machine does not answer.
     "disconnected": "sans réseau (« invoke up »)",
     "unknown": "inconnu",
 }
 
 
 def state(word: str) -> str:
-    """Return a state in French; one that is not known as it is."""
+    """Return a state in French, or unchanged if it is unknown."""
     return STATES.get(word, word)
 
 
 def role(word: str) -> str:
-    """Return a role in French; one that is not known as it is."""
+    """Return a role in French, or unchanged if it is unknown."""
     return ROLES.get(word, word)

@@ -1,4 +1,4 @@
-"""Every control, by area, in the order of the report."""
+"""The audit controls, one module for each area, listed in the order of the report."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("Certificats", certificates.CONTROLS),
     ("PostgreSQL : qui entre", (*hba.CONTROLS, people.DIRECTORY, people.LIMITS)),
     ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.CONTROLS),
-    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, people.ADMINISTRATION)),
+    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.ADMINISTRATION)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),
     ("Réplication", replication.CONTROLS),
     ("Sauvegardes", saved.CONTROLS),

@@ -1,4 +1,4 @@
-"""HAProxy, on the load balancers and in the pods' gateways."""
+"""Controls on HAProxy, both on the load balancers and in the pods' gateways."""
 
 from __future__ import annotations
 
@@ -20,16 +20,17 @@ from citadelle.pki import clients_file
 
 Faults = Callable[[str], Iterable[str]]
 FILE = "/etc/citadelle/haproxy.cfg"
-# SHA-512 crypt (crypt(5)): what a stolen configuration gives is not a password.
+# The password is hashed with SHA-512 crypt (crypt(5)), so a stolen configuration does not reveal
+# it.
 HASHED = re.compile(r"user \S+ password \$6\$")
 SERVER = "server"
 DEFAULTS = ("ssl-default-bind-options", "ssl-default-server-options")
 MINIMUM = "ssl-min-ver TLSv1.3"
-# What a single line (bind, server, default-server) may say of versions; it wins over the two above
-# (configuration manual, 5.1 and 5.2).
+# TLS version options of a single line (bind, server, default-server). They override the two
+# defaults above (configuration manual, 5.1 and 5.2).
 VERSIONS = re.compile(r"(?<!\S)(ssl-(?:min|max)-ver \S+|no-tlsv13|force-(?:ssl|tls)v\d+)(?!\S)")
-# HTTP/1 requests taken for HTTP/2, crashes (CVE-2026-55203, 55204, 110353; Debian's changelog).
-# Of a later version, only the end of its branch is judged.
+# The first versions that fix crashes and HTTP/1 requests mistaken for HTTP/2 (CVE-2026-55203,
+# 55204, 110353; Debian's changelog). For later versions, only the branch's end of life is checked.
 FIXED, FIXED_BY_DEBIAN = (3, 0, 12), "3.0.11-1+deb13u5"
 ON_THIS_MACHINE = ("unix@", "abns@", "127.0.0.1:")
 
@@ -39,42 +40,46 @@ def proxies(cluster: Cluster) -> tuple[str, ...]:
     return (*cluster.haproxy, *cluster.topology.gateways)
 
 
-def _lines(cluster: Cluster, name: str) -> list[str]:
-    """Return the configuration file, comments aside; `_unread` says whether it is in force."""
+def _config_lines(cluster: Cluster, name: str) -> list[str]:
+    """Return the configuration without comments; `_not_reloaded` checks that it is in force."""
     text = inside(cluster, name, "cat", FILE)
     found = (re.sub(r"(^|\s)#.*", "", line).strip() for line in text.splitlines())
     return [line for line in found if line]
 
 
-def _unread(cluster: Cluster, name: str) -> Iterator[str]:
-    """Yield a fault when the file changed after the process that serves had read it.
+def _not_reloaded(cluster: Cluster, name: str) -> Iterator[str]:
+    """Yield a fault if the file changed after the serving process read it.
 
-    HAProxy's master replaces its worker at a reload, and keeps the old one when the new file is
-    wrong (management guide, 4): the socket is the worker's, its start is when it read the file.
-    Both times are the kernel's, in whole seconds.
+    On a reload, HAProxy's master replaces its worker, but keeps the old one if the new file is
+    invalid (management guide, 4). The socket belongs to the worker, whose start time is therefore
+    when the file was read. Both times come from the kernel, in whole seconds.
     """
     changed = int(inside(cluster, name, "stat", "--format=%Z", FILE))
-    said = inside(cluster, name, "sh", "-c", f"echo show info | socat - {SOCKET}")
-    started = re.search(r"^Start_time_sec: (\d+)$", said, re.MULTILINE)
+    output = inside(cluster, name, "sh", "-c", f"echo show info | socat - {SOCKET}")
+    started = re.search(r"^Start_time_sec: (\d+)$", output, re.MULTILINE)
     if started is None:
         raise CitadelleError(f"{name} : HAProxy ne dit pas quand il a démarré")
     if changed > int(started.group(1)):
         yield "haproxy.cfg a changé depuis que le processus l'a lu (« invoke restart »)"
 
 
-def _in_file(cluster: Cluster, faults: Faults, good: str, words: str) -> Finding:
-    """Judge every file by its lines; they only count when they are those in force."""
-    found = everywhere(proxies(cluster), lambda name: [*_unread(cluster, name), *faults(name)])
+def _check_config(cluster: Cluster, faults: Faults, good: str, words: str) -> Finding:
+    """Check every proxy's configuration file, and that it is the one in force."""
+    found = everywhere(
+        proxies(cluster), lambda name: [*_not_reloaded(cluster, name), *faults(name)]
+    )
     command = inside_command(cluster, proxies(cluster)[0], "grep", "--extended-regexp", words, FILE)
     return judged(found, f"{', '.join(proxies(cluster))} : {good}", command)
 
 
-def _proven(cluster: Cluster) -> Finding:
+def _peers_verified(cluster: Cluster) -> Finding:
     admin = f":{cluster.settings.haproxy_admin_port}"
 
     def faults(name: str) -> Iterator[str]:
-        # The administration page's visitors are people, with a password.
-        lines = [line for line in _speaking_tls(cluster, name) if not _place(line).endswith(admin)]
+        # The administration page is exempt: people log in to it with a password.
+        lines = [
+            line for line in _tls_lines(cluster, name) if not _first_argument(line).endswith(admin)
+        ]
         for line in lines:
             server = line.split()[0] == SERVER
             if "verify required" not in line or (server and "verifyhost" not in line):
@@ -83,22 +88,24 @@ def _proven(cluster: Cluster) -> Finding:
             yield "aucune ligne « ssl » dans haproxy.cfg"
 
     good = "verify required partout, verifyhost vers les serveurs"
-    return _in_file(cluster, faults, good, "^ *(bind|server)")
+    return _check_config(cluster, faults, good, "^ *(bind|server)")
 
 
-def _speaking_tls(cluster: Cluster, name: str) -> list[str]:
-    lines = (line for line in _lines(cluster, name) if line.split()[0] in ("bind", SERVER))
+def _tls_lines(cluster: Cluster, name: str) -> list[str]:
+    lines = (line for line in _config_lines(cluster, name) if line.split()[0] in ("bind", SERVER))
     return [line for line in lines if "ssl" in line.split()]
 
 
-def _place(line: str) -> str:
-    """Return a bind's address, a server's name."""
+def _first_argument(line: str) -> str:
+    """Return the address of a ``bind`` line, or the name of a ``server`` line."""
     return [*line.split(), ""][1]
 
 
 def _encrypted(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
-        servers = [words for line in _lines(cluster, name) if (words := line.split())[0] == SERVER]
+        servers = [
+            words for line in _config_lines(cluster, name) if (words := line.split())[0] == SERVER
+        ]
         for words in servers:
             outside = not [*words, "", ""][2].startswith(ON_THIS_MACHINE)
             if outside and "ssl" not in words:
@@ -106,33 +113,33 @@ def _encrypted(cluster: Cluster) -> Finding:
         if not servers:
             yield "aucune ligne « server » dans haproxy.cfg"
 
-    return _in_file(cluster, faults, "tout serveur hors de la machine est en TLS", "^ *server")
+    return _check_config(cluster, faults, "tout serveur hors de la machine est en TLS", "^ *server")
 
 
-def _minimum(cluster: Cluster) -> Finding:
+def _tls_minimum(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
-        lines = _lines(cluster, name)
+        lines = _config_lines(cluster, name)
         for option in DEFAULTS:
             if not any(line.startswith(f"{option} ") and MINIMUM in line for line in lines):
                 yield f"{option} sans « {MINIMUM} »"
         yield from (f"exception : {line}" for line in lines if _other_versions(line))
 
     good = f"{MINIMUM} dans les deux sens, aucune ligne n'en dit une autre"
-    return _in_file(cluster, faults, good, "ssl-m(in|ax)-ver|no-tlsv|force-")
+    return _check_config(cluster, faults, good, "ssl-m(in|ax)-ver|no-tlsv|force-")
 
 
 def _other_versions(line: str) -> list[str]:
-    """Return what a line says of TLS versions besides the two lines that hold for all."""
+    """Return a line's TLS version options, except the expected minimum of the two defaults."""
     allowed = (MINIMUM,) if line.startswith(DEFAULTS) else ()
     return [words for words in VERSIONS.findall(line) if words not in allowed]
 
 
 def _stats_socket(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
-        # An order that level "user" refuses and that would change nothing.
+        # Level "user" refuses this command, and it would change nothing if it ran.
         argv = (cluster.topology.container(name), "socat", "-", SOCKET)
-        said = engine.execute(*argv, stdin=b"show env\n").strip()
-        if said != "Permission denied":
+        output = engine.execute(*argv, stdin=b"show env\n").strip()
+        if output != "Permission denied":
             yield "la socket des statistiques obéit au-delà de la lecture"
         for socket_ in (SOCKET, ADMIN_SOCKET):
             if (mode := inside(cluster, name, "stat", "--format=%a", socket_).strip()) != "600":
@@ -151,7 +158,7 @@ def _admin_page(cluster: Cluster) -> Finding:
     s = cluster.settings
     tls = https.context(cluster.home, "admin", None)
     right = (s.haproxy_admin_user, s.haproxy_admin_password.reveal())
-    # Without a proof; with one, any method that could change something.
+    # The page must refuse anonymous requests, and a POST even with the password.
     tries = (
         ("GET", None, httpx.codes.UNAUTHORIZED),
         ("POST", right, httpx.codes.METHOD_NOT_ALLOWED),
@@ -166,7 +173,7 @@ def _admin_page(cluster: Cluster) -> Finding:
             if found != wanted:
                 who = "avec" if auth else "sans"
                 yield f"{method} {who} mot de passe : {found} (attendu : {wanted.value})"
-        if not any(map(HASHED.match, _lines(cluster, node))):
+        if not any(map(HASHED.match, _config_lines(cluster, node))):
             yield "mot de passe non haché dans la configuration"
 
     point = cluster.topology.endpoint("admin", cluster.haproxy[0])
@@ -176,7 +183,7 @@ def _admin_page(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.haproxy, faults), good, command)
 
 
-def _listener(cluster: Cluster) -> Finding:
+def _rejects_cleartext(cluster: Cluster) -> Finding:
     s = cluster.settings
     packet = startup(s.app_user, s.app_database)
 
@@ -194,17 +201,17 @@ def _listener(cluster: Cluster) -> Finding:
 
 def _version(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
-        said = inside(cluster, name, "haproxy", "-v")
-        end = re.search(r"stop receiving fixes around Q\d (\d{4})", said)
-        if "long-term supported" not in said or not end:
+        output = inside(cluster, name, "haproxy", "-v")
+        end = re.search(r"stop receiving fixes around Q\d (\d{4})", output)
+        if "long-term supported" not in output or not end:
             yield "branche qui n'est pas suivie à long terme"
         elif int(end.group(1)) < datetime.now(UTC).year:
             yield f"branche abandonnée en {end.group(1)}"
-        elif not versions.has_fixes(said, FIXED, FIXED_BY_DEBIAN):
-            yield f"{said.split(' - ')[0]} (attendu : {FIXED_BY_DEBIAN})"
+        elif not versions.has_fixes(output, FIXED, FIXED_BY_DEBIAN):
+            yield f"{output.split(' - ')[0]} (attendu : {FIXED_BY_DEBIAN})"
 
-    said = next(iter(versions.said(cluster, "HAProxy").values()))
-    good = f"{said.split(' - ')[0]} : branche suivie à long terme, corrections reçues"
+    output = next(iter(versions.said(cluster, "HAProxy").values()))
+    good = f"{output.split(' - ')[0]} : branche suivie à long terme, corrections reçues"
     return judged(
         everywhere(proxies(cluster), faults),
         good,
@@ -213,11 +220,11 @@ def _version(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("HA-01", "Chaque pair prouve son nom par un certificat", (), _proven),
+    Control("HA-01", "Chaque pair prouve son nom par un certificat", (), _peers_verified),
     Control("HA-02", "Rien en clair vers une autre machine", (), _encrypted),
-    Control("HA-03", "TLS 1.3 seulement, dans les deux sens", (), _minimum),
+    Control("HA-03", "TLS 1.3 seulement, dans les deux sens", (), _tls_minimum),
     Control("HA-04", "Sockets privées, statistiques en lecture seule", (), _stats_socket),
     Control("HA-05", "Page d'administration fermée et en lecture seule", (), _admin_page),
-    Control("HA-06", "Un démarrage en clair s'arrête à HAProxy", (), _listener),
+    Control("HA-06", "Un démarrage en clair s'arrête à HAProxy", (), _rejects_cleartext),
     Control("HA-07", "HAProxy corrigé, sur une branche qui l'est encore", (), _version),
 )

@@ -1,4 +1,4 @@
-"""What nobody changes while PostgreSQL runs, and what one session may take from all others."""
+"""Controls on the settings that are fixed at startup, and on each session's resource limits."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from citadelle.audit.reads import (
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 
-# The audit's own session sets its search_path.
-FREE = """
+# search_path is left out because the audit's own session sets it.
+NOT_PINNED = """
 SELECT name || ' : ' || source FROM pg_settings
 WHERE source NOT IN ('command line', 'override')
     AND name NOT IN ('search_path', 'pgaudit.log') AND name = ANY ('{%s}');
 """
 FORGOTTEN = "idle_in_transaction_session_timeout"
 GOVERNOR = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'governor';"
-# The kernel's bound on what a process of PostgreSQL may allocate (getrlimit(2), RLIMIT_DATA).
-LIMITS = (
+# This prints how much a PostgreSQL process may allocate (getrlimit(2), RLIMIT_DATA).
+READ_DATA_LIMIT = (
     'grep "^Max data size" "/proc/$(head -n 1 /var/lib/citadelle/pgdata/postmaster.pid)/limits"'
 )
 
@@ -39,14 +39,14 @@ def _command_line(cluster: Cluster) -> Finding:
     [container] = [c for c in cluster.topology.containers if c.name == cluster.pg[0]]
     text = render.files(cluster.topology, container, "")["patroni.yml"]
     names = yaml.safe_load(text)["postgresql"]["parameters"]
-    query = FREE % ",".join(names)
+    query = NOT_PINNED % ",".join(names)
     faults = everywhere(cluster.pg, lambda node: sql(cluster, node, query))
     good = f"{len(names)} réglages fixés sur la ligne de commande, que n'emporte aucun fichier"
     return judged(faults, good, sql_command(cluster, cluster.pg[0], query))
 
 
 def _memory(cluster: Cluster) -> Finding:
-    argv = ("sh", "-c", LIMITS)
+    argv = ("sh", "-c", READ_DATA_LIMIT)
 
     def faults(node: str) -> Iterator[str]:
         if "unlimited" in (found := inside(cluster, node, *argv)):
@@ -60,7 +60,7 @@ def _memory(cluster: Cluster) -> Finding:
     )
 
 
-def _shares(cluster: Cluster) -> Finding:
+def _disk_and_connections(cluster: Cluster) -> Finding:
     unbounded = {
         "temp_file_limit": "-1",
         "max_slot_wal_keep_size": "-1",
@@ -85,5 +85,7 @@ def _shares(cluster: Cluster) -> Finding:
 CONTROLS = (
     Control("PG-40", "Réglages fixés au démarrage", ("Manuel PostgreSQL 17, 19.1",), _command_line),
     Control("PG-41", "Mémoire et verrous : une session ne prend pas tout", (), _memory),
-    Control("PG-42", "Disque et connexions : une session ne prend pas tout", (), _shares),
+    Control(
+        "PG-42", "Disque et connexions : une session ne prend pas tout", (), _disk_and_connections
+    ),
 )

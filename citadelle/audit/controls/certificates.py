@@ -1,4 +1,4 @@
-"""The certificates on the operator's disk: keys, dates, planes and serials."""
+"""Controls on the certificates on the operator's disk: keys, dates, authorities and serials."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def _certificates(cluster: Cluster) -> list[tuple[Stored, x509.Certificate]]:
     return [(s, s.certificate) for s in _disk(cluster).all if s.certificate]
 
 
-def _sound(cluster: Cluster) -> Finding:
-    """Chains, names, usages and dates: the very judgment that ``invoke up`` obeys."""
+def _valid(cluster: Cluster) -> Finding:
+    """Check chains, names, usages and dates with the same code as ``invoke up``."""
     found = checks.judge(_disk(cluster), 0, 0)
     good = f"{len(_certificates(cluster))} certificats : chaîne, noms, usages et dates conformes"
     return judged(map(str, found), good, CHECK)
@@ -60,7 +60,7 @@ def _openssl(cluster: Cluster) -> str:
     return f"openssl x509 -noout -text -in {folder}/server/pg1.crt"
 
 
-def _short(cluster: Cluster) -> Finding:
+def _short_lived(cluster: Cluster) -> Finding:
     most = cluster.settings.cert_days
     now = datetime.now(UTC)
     leaves = [(s, c) for s, c in _certificates(cluster) if s.name != AUTHORITY]
@@ -93,7 +93,7 @@ def _private_keys(cluster: Cluster) -> Finding:
     return judged(faults(), good, f"find {where} -name '*.key' -printf '%m %p\\n'")
 
 
-def _planes(cluster: Cluster) -> Finding:
+def _separate_authorities(cluster: Cluster) -> Finding:
     stored_authorities = _disk(cluster).authorities.items()
     authorities = {plane: s.certificate for plane, s in stored_authorities if s.certificate}
 
@@ -123,8 +123,8 @@ def _serials(cluster: Cluster) -> Finding:
     return judged(faults, good, LIST)
 
 
-def _no_login(cluster: Cluster) -> Finding:
-    """Etcd takes a client's CN for a user without a password (etcd 3.5, AuthInfoFromTLS)."""
+def _no_etcd_login(cluster: Cluster) -> Finding:
+    """Check that no client has a CN: etcd 3.5 logs it in without a password (AuthInfoFromTLS)."""
     faults = [
         f"dcs-client/{name} : sujet {policy.subject(certificate)}"
         for name, certificate in certificates(cluster.home, "dcs-client")
@@ -133,8 +133,8 @@ def _no_login(cluster: Cluster) -> Finding:
     return judged(faults, "autorité dcs-client : aucun certificat ne porte de CN", LIST)
 
 
-def _site(cluster: Cluster) -> Finding:
-    """What the site signed is sound, and components trust nothing else that it signs."""
+def _site_authority(cluster: Cluster) -> Finding:
+    """Check the certificates that the site's CA signed, and that no component trusts that CA."""
     home = cluster.home
     faults = [*map(str, judgment.problems(cluster, 0))]
     faults += foreign.among(home, [(plane, AUTHORITY) for plane in ("server", "admin")]).values()
@@ -151,12 +151,12 @@ def _site(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("CE-01", "Certificats conformes à l'inventaire", (), _sound),
+    Control("CE-01", "Certificats conformes à l'inventaire", (), _valid),
     Control("CE-02", "Clés P-256 et SHA-256", (), _algorithms),
-    Control("CE-03", "Certificats de courte durée", (), _short),
+    Control("CE-03", "Certificats de courte durée", (), _short_lived),
     Control("CE-04", "Clés privées illisibles aux autres comptes", (), _private_keys),
-    Control("CE-05", "Une autorité par usage", (), _planes),
+    Control("CE-05", "Une autorité par usage", (), _separate_authorities),
     Control("CE-06", "Numéros de série uniques", ("RFC 5280, 4.1.2.2",), _serials),
-    Control("CE-07", "Aucun certificat ne vaut connexion à etcd", (), _no_login),
-    Control("CE-08", "L'autorité du site ne vaut que pour les entrées", (), _site),
+    Control("CE-07", "Aucun certificat ne vaut connexion à etcd", (), _no_etcd_login),
+    Control("CE-08", "L'autorité du site ne vaut que pour les entrées", (), _site_authority),
 )

@@ -1,6 +1,7 @@
-"""What the engine says of a container, against what it must be: pure rules.
+"""Inspect how each container is confined, and compare it with the privileges that it should have.
 
-Each yields what is wrong, in French, and nothing when all is well.
+There are two sources: the engine's description of the container, and /proc inside it. Each rule is
+a pure function that yields its faults, in French, and nothing when the container conforms.
 """
 
 from __future__ import annotations
@@ -14,15 +15,15 @@ from citadelle.clients.engine.security import KNOWN_LABELS, Confinement
 Rule = Callable[[Expected, Confinement], Iterator[str]]
 
 SOCKETS = ("docker.sock", "containerd.sock", "podman.sock", "crio.sock")
-# Options that switch a protection off: docker run manual, « Security configuration ».
+# These options disable a protection (docker run manual, "Security configuration").
 LOOSENED = ("unconfined", "label=disable", "label:disable")
-# Paths and locale: what images and docker/compose.yaml.j2 define, none of it secret.
+# The variables that the images and docker/compose.yaml.j2 define. None of them is secret.
 VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST", "PGCONNECT_TIMEOUT"}
 VARIABLES |= {"OUTSIDE_NAMES"}
 
 
 def account(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield an account that is not the listed one, or a group that was added."""
+    """Yield a fault for an unexpected user, or for supplementary groups."""
     if (user := found.user) != expected.rights.account:
         yield f"compte « {user} » au lieu de « {expected.rights.account} »"
     if groups := found.groups:
@@ -30,15 +31,15 @@ def account(expected: Expected, found: Confinement) -> Iterator[str]:
 
 
 def added_capabilities(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield capabilities that are not dropped, or not those of the table."""
+    """Yield a fault if the default capabilities are kept, or the added ones are not as listed."""
     if not found.drops_all:
         yield "les capacités par défaut ne sont pas toutes retirées"
     if (added := found.capabilities) != expected.rights.added:
-        yield f"capacités ajoutées : {_words(added)} au lieu de {_words(expected.rights.added)}"
+        yield f"capacités ajoutées : {_joined(added)} au lieu de {_joined(expected.rights.added)}"
 
 
 def privilege(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a privileged container, or one whose processes may gain privileges."""
+    """Yield a fault if the container is privileged, or its processes may gain privileges."""
     if found.privileged:
         yield "conteneur privilégié"
     if not {"no-new-privileges", "no-new-privileges:true"} & set(found.options):
@@ -46,7 +47,7 @@ def privilege(_: Expected, found: Confinement) -> Iterator[str]:
 
 
 def protections(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a protection of the engine that was switched off."""
+    """Yield each protection of the engine that is disabled."""
     for option in found.options:
         if option.endswith(LOOSENED):
             yield f"protection retirée : {option}"
@@ -55,13 +56,13 @@ def protections(_: Expected, found: Confinement) -> Iterator[str]:
 
 
 def root_file_system(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a root that can be written."""
+    """Yield a fault if the root file system is writable."""
     if not found.read_only:
         yield "racine inscriptible"
 
 
 def limits(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield what is not bounded: memory in bytes, number of processes."""
+    """Yield a fault for a missing memory or process limit, or an exemption from the OOM killer."""
     for limit, what in ((found.memory, "mémoire"), (found.processes, "processus")):
         if limit <= 0:
             yield f"{what} sans limite"
@@ -70,16 +71,16 @@ def limits(_: Expected, found: Confinement) -> Iterator[str]:
 
 
 def engine_socket(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a socket that commands an engine: it makes the container root of the machine."""
+    """Yield each mounted engine socket: it would give the container root access to the host."""
     for source in found.sources:
         if any(socket in source for socket in SOCKETS):
             yield f"socket du moteur montée : {source}"
 
 
 def namespaces(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a namespace of the machine, or of a container that is not of the same pod.
+    """Yield each namespace that is shared with the host, or with a container of another pod.
 
-    The network mode names the container whose network is shared (see fleet.named).
+    The network mode must already name the container whose network is shared (see `by_name`).
     """
     for key, mode in found.namespaces.items():
         if mode == "host" or mode.startswith("container:"):
@@ -96,12 +97,12 @@ def namespaces(expected: Expected, found: Confinement) -> Iterator[str]:
 
 
 def devices(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a device of the machine."""
+    """Yield the host devices that the container can use."""
     yield from (f"{key} : {count}" for key, count in found.devices.items() if count)
 
 
 def mounts(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a mount that is not one of the container's own volumes, or not mounted as it must."""
+    """Yield each mount that is unexpected, missing, or has the wrong mode."""
     if found.borrows:
         yield "répertoire de la machine ou volumes d'un autre conteneur montés"
     for mount in found.mounts:
@@ -112,21 +113,21 @@ def mounts(expected: Expected, found: Confinement) -> Iterator[str]:
         state = "en trop" if (name, place, writable) in volumes else "manque"
         yield f"volume {state} : {name} sur {place} ({'rw' if writable else 'ro'})"
     if found.tmpfs != expected.rights.tmpfs:
-        yield f"tmpfs : {_words(found.tmpfs)} au lieu de {_words(expected.rights.tmpfs)}"
+        yield f"tmpfs : {_joined(found.tmpfs)} au lieu de {_joined(expected.rights.tmpfs)}"
 
 
 def networks(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a network that the container must not be on, or misses."""
+    """Yield a fault if the container is not on exactly its expected networks."""
     cluster = found.container.labels.get("cluster", "")
     attached = {n.removeprefix(f"{cluster}_") for n in found.container.addresses}
     attached -= {"none", "host"} if expected.rights.host_network else {"none"}
     shared = found.network_mode.startswith("container:")
     if (attached if not shared else set()) != expected.networks:
-        yield f"réseaux : {_words(attached)} au lieu de {_words(expected.networks)}"
+        yield f"réseaux : {_joined(attached)} au lieu de {_joined(expected.networks)}"
 
 
 def ports(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a published port that .env does not ask for, or not on that address."""
+    """Yield each published port, with its address, that differs from what .env asks for."""
     if found.publishes_all:
         yield "tous les ports de l'image sont publiés"
     for published in ({*found.asked_ports}, {*found.container.ports}):
@@ -137,7 +138,7 @@ def ports(expected: Expected, found: Confinement) -> Iterator[str]:
 
 
 def lasting(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a container that would stay down, or whose health nobody asks."""
+    """Yield a fault for a wrong restart policy or a missing health check."""
     if (policy := found.container.restart_policy) != "unless-stopped":
         yield f"politique de redémarrage « {policy} »"
     if expected.rights.health and not found.container.health_check:
@@ -145,20 +146,20 @@ def lasting(expected: Expected, found: Confinement) -> Iterator[str]:
 
 
 def logging(_: Expected, found: Confinement) -> Iterator[str]:
-    """Yield a log that could fill the machine's disk."""
+    """Yield a fault if the container's log could fill the host's disk."""
     if found.log_driver not in ("json-file", "local") or not found.log_bounded:
         yield f"journal sans borne ({found.log_driver})"
 
 
 def image(expected: Expected, found: Confinement) -> Iterator[str]:
-    """Yield an image that is not today's, or a variable or label that nobody listed."""
+    """Yield a fault for an outdated image, or for an unexpected variable or label."""
     if (name := found.container.image) != expected.image:
         yield f"image {name} au lieu de {expected.image}"
     yield from described(found)
 
 
 def described(found: Confinement | Image) -> Iterator[str]:
-    """Yield an unlisted variable or label of a container or an image; the name, not the value."""
+    """Yield the name, never the value, of each unexpected variable or label."""
     for name in found.variables:
         if name not in VARIABLES:
             yield f"variable d'environnement inattendue : {name}"
@@ -167,5 +168,5 @@ def described(found: Confinement | Image) -> Iterator[str]:
             yield f"étiquette inattendue : {label}"
 
 
-def _words(names: set[str] | frozenset[str]) -> str:
+def _joined(names: set[str] | frozenset[str]) -> str:
     return ", ".join(sorted(names)) or "aucun"

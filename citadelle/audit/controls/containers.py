@@ -1,7 +1,7 @@
-"""Controls on the containers: what the engine says of them, and what the kernel says inside.
+"""Controls on the containers: their confinement, networks, volumes, images and virtual address.
 
-The rules are in confinement.py, inside.py and isolation.py, the table in rights.py; here they
-meet the running cluster, as fleet.py reads it.
+The rules are in the modules `confinement` and `isolation` of audit/inspection, and the expected
+values in `privileges`. This module applies them to the running cluster.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import WAL, devices, paths
 
-# Its numbers as docker-bench-security prints them for this version.
+# Section numbers are those that docker-bench-security prints for this version.
 CIS = "CIS Docker v1.3.1, "
-# What PCI DSS 4.0 gives to critical corrections (6.3.3): a month.
+# PCI DSS 4.0 (6.3.3) allows one month to install critical patches.
 LATE_DAYS = 31
 
 
-def _listed(cluster: Cluster) -> Finding:
-    """Judge the list itself: nobody missing, nobody more, everybody running."""
+def _inventory(cluster: Cluster) -> Finding:
+    """Check that the topology's containers all exist and run, and that there is no other."""
     found = fleet.inspected(cluster)
     wanted = {row.name for row in expected(cluster.topology)}
 
@@ -49,20 +49,20 @@ def _label(cluster: Cluster) -> str:
 
 
 def _all(cluster: Cluster) -> str:
-    """Return what stands for every container in an auditor's command line."""
+    """Return a shell substitution that lists every container, for the auditor's command."""
     return f"$(docker ps --all --quiet --filter {_label(cluster)})"
 
 
 Check = Callable[[Cluster], Finding]
 
 
-def _ruled(
-    good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] = (), vip: str = ""
+def _by_rules(
+    good: str, show: str, *rules: Rule, kernels: tuple[KernelRule, ...] = (), vip_note: str = ""
 ) -> Check:
-    """Return a check of every container: rules over its definition, then over its inside.
+    """Return a check that applies engine rules, then kernel rules, to every container.
 
-    ``show`` is the part of the JSON that an auditor looks at; ``vip``, what is otherwise for the
-    containers of the virtual address.
+    ``show`` is the field of `docker inspect` that an auditor should read. ``vip_note`` describes
+    the exception that applies to the containers of the virtual address.
     """
 
     def check(cluster: Cluster) -> Finding:
@@ -71,8 +71,8 @@ def _ruled(
         if kernels:
             command += "\n" + inside_command(cluster, rows[0].name, "sh", "-c", inside.READ)
         count = f"{len(rows)} conteneurs : {good}"
-        if vip and (names := [row.name for row in rows if row.rights.host_network]):
-            count += f" ; sauf {', '.join(names)} : {vip} (CT-30)"
+        if vip_note and (names := [row.name for row in rows if row.rights.host_network]):
+            count += f" ; sauf {', '.join(names)} : {vip_note} (CT-30)"
         return judged(_faults(cluster, rules, kernels), count, command)
 
     return check
@@ -85,15 +85,15 @@ def _faults(
         if row.name not in fleet.inspected(cluster):
             yield f"{row.name} : absent"
             continue
-        said = [fault for rule in rules for fault in rule(row, fleet.inspected(cluster)[row.name])]
+        found = [fault for rule in rules for fault in rule(row, fleet.inspected(cluster)[row.name])]
         if kernels:
             read = fleet.kernel(cluster)[row.name]
-            said += [fault for rule in kernels for fault in rule(row, read)]
-        yield from (f"{row.name} : {fault}" for fault in said)
+            found += [fault for rule in kernels for fault in rule(row, read)]
+        yield from (f"{row.name} : {fault}" for fault in found)
 
 
 def _volumes(cluster: Cluster) -> Finding:
-    """Judge the volumes: a local one may hide a directory of the machine in its options."""
+    """Check the volumes' drivers and options: a local volume can hide a bind mount."""
     names = sorted({name for row in expected(cluster.topology) for name, _, _ in row.mounts})
     found = [*map(engine.volumes.get, names)]
     described = {
@@ -111,7 +111,7 @@ def _volumes(cluster: Cluster) -> Finding:
 
 
 def _disks(cluster: Cluster) -> Finding:
-    """Judge the dedicated disks: mounted, and really holding what machines.yml gives them."""
+    """Check that the dedicated disks are mounted and hold what machines.yml assigns to them."""
     topology, wanted = cluster.topology, paths(cluster.topology)
     faults = [f"{m.volume} : {m.shown(m.source)}" for m in disk_checks.pending(cluster)]
     faults += disk_checks.absent(cluster).values()
@@ -123,7 +123,7 @@ def _disks(cluster: Cluster) -> Finding:
 
 
 def _images(cluster: Cluster) -> Finding:
-    """Judge the images' own description: account, variables, labels."""
+    """Check that no image defines an unexpected variable or label."""
     accounts = {row.image: row for row in expected(cluster.topology)}
     found = {tag: engine.images.get(tag) for tag in accounts}
 
@@ -136,7 +136,7 @@ def _images(cluster: Cluster) -> Finding:
 
 
 def _bases(cluster: Cluster) -> Finding:
-    """Judge what the images say that they were built upon: one base, known by its digest."""
+    """Check that the images' labels all name the same base image, pinned by digest."""
     names = sorted({row.image for row in expected(cluster.topology)})
     found = {engine.images.get(name).labels.get("base", "base inconnue") for name in names}
     faults = sorted(base for base in found if len(found) > 1 or "@sha256:" not in base)
@@ -144,8 +144,8 @@ def _bases(cluster: Cluster) -> Finding:
     return judged(faults, f"{len(names)} images faites de {', '.join(found)}", command)
 
 
-def _corrections(cluster: Cluster) -> Finding:
-    """Judge the day up to which the images in use hold what Debian has corrected."""
+def _security_updates(cluster: Cluster) -> Finding:
+    """Check that the images in use include Debian's recent security updates."""
     found = {one.container.image_id for one in fleet.inspected(cluster).values()}
     day = freshness.as_of(cluster.home, found)
     if day is None:
@@ -157,12 +157,12 @@ def _corrections(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("CT-01", "Les conteneurs sont ceux de la topologie, et eux seuls", (), _listed),
+    Control("CT-01", "Les conteneurs sont ceux de la topologie, et eux seuls", (), _inventory),
     Control(
         "CT-02",
         "Chaque processus a le compte de son rôle",
         (f"{CIS}4.1",),
-        _ruled(
+        _by_rules(
             "comptes de la table",
             ".Config.User",
             confinement.account,
@@ -173,19 +173,19 @@ CONTROLS = (
         "CT-03",
         "Capacités : exactement celles de la table, dans le noyau aussi",
         (f"{CIS}5.3",),
-        _ruled(
+        _by_rules(
             "CapAdd, CapPrm, CapEff, CapBnd conformes ; CapInh et CapAmb vides, hors résolveur",
             ".HostConfig.CapAdd",
             confinement.added_capabilities,
             kernels=(inside.capabilities,),
-            vip="NET_ADMIN et NET_RAW transmises à keepalived",
+            vip_note="NET_ADMIN et NET_RAW transmises à keepalived",
         ),
     ),
     Control(
         "CT-04",
         "Aucun privilège, et aucun moyen d'en gagner",
         (f"{CIS}5.4", f"{CIS}5.25"),
-        _ruled(
+        _by_rules(
             "ni privilégié ni sans no-new-privileges",
             ".HostConfig.SecurityOpt",
             confinement.privilege,
@@ -196,7 +196,7 @@ CONTROLS = (
         "CT-05",
         "Appels système filtrés (seccomp), /proc masqué",
         (f"{CIS}5.21",),
-        _ruled(
+        _by_rules(
             "filtre en place (Seccomp: 2), aucune protection retirée",
             ".HostConfig.SecurityOpt",
             confinement.protections,
@@ -207,7 +207,7 @@ CONTROLS = (
         "CT-06",
         "Racine en lecture seule",
         (f"{CIS}5.12",),
-        _ruled(
+        _by_rules(
             "seuls les données et les tmpfs listés s'écrivent",
             ".HostConfig.ReadonlyRootfs",
             confinement.root_file_system,
@@ -218,43 +218,43 @@ CONTROLS = (
         "CT-07",
         "Mémoire et processus bornés",
         (f"{CIS}5.10", f"{CIS}5.28"),
-        _ruled("bornes posées", ".HostConfig.PidsLimit", confinement.limits),
+        _by_rules("bornes posées", ".HostConfig.PidsLimit", confinement.limits),
     ),
     Control(
         "CT-08",
         "Aucune socket du moteur montée",
         (f"{CIS}5.31",),
-        _ruled("aucune", ".Mounts", confinement.engine_socket),
+        _by_rules("aucune", ".Mounts", confinement.engine_socket),
     ),
     Control(
         "CT-09",
         "Aucun espace de noms de la machine",
         (f"{CIS}5.9", f"{CIS}5.15", f"{CIS}5.16", f"{CIS}5.20", f"{CIS}5.29", f"{CIS}5.30"),
-        _ruled(
+        _by_rules(
             "réseau, processus, IPC, nom et comptes à part ; un pod partage son seul réseau",
             ".HostConfig.NetworkMode",
             confinement.namespaces,
-            vip="réseau de la machine",
+            vip_note="réseau de la machine",
         ),
     ),
     Control(
         "CT-10",
         "Aucun périphérique de la machine",
         (f"{CIS}5.17",),
-        _ruled("aucun", ".HostConfig.Devices", confinement.devices),
+        _by_rules("aucun", ".HostConfig.Devices", confinement.devices),
     ),
     Control(
         "CT-11",
         "Chaque conteneur ne monte que ses volumes, sa configuration en lecture seule",
         (f"{CIS}5.5",),
-        _ruled("volumes du conteneur seulement", ".Mounts", confinement.mounts),
+        _by_rules("volumes du conteneur seulement", ".Mounts", confinement.mounts),
     ),
     Control("CT-12", "Aucun volume ne cache un répertoire de la machine", (), _volumes),
     Control(
         "CT-13",
         "Chaque conteneur est sur ses seuls réseaux",
         (),
-        _ruled("réseaux de la topologie", ".NetworkSettings.Networks", confinement.networks),
+        _by_rules("réseaux de la topologie", ".NetworkSettings.Networks", confinement.networks),
     ),
     Control(
         "CT-14", "Réseaux internes, sans traduction d'adresse ni inconnu", (), isolation.networks
@@ -264,13 +264,13 @@ CONTROLS = (
         "CT-16",
         "Ports publiés : ceux de .env, sur BIND_ADDRESS seulement",
         (f"{CIS}5.8", f"{CIS}5.13"),
-        _ruled("ports et adresses de .env", ".HostConfig.PortBindings", confinement.ports),
+        _by_rules("ports et adresses de .env", ".HostConfig.PortBindings", confinement.ports),
     ),
     Control(
         "CT-17",
         "Redémarrage après un arrêt, santé contrôlée",
         (f"{CIS}5.26",),
-        _ruled(
+        _by_rules(
             "unless-stopped ; contrôle de santé, sauf là où rien ne sert",
             ".Config.Healthcheck",
             confinement.lasting,
@@ -280,16 +280,16 @@ CONTROLS = (
         "CT-18",
         "Journaux bornés",
         (),
-        _ruled("taille bornée", ".HostConfig.LogConfig", confinement.logging),
+        _by_rules("taille bornée", ".HostConfig.LogConfig", confinement.logging),
     ),
     Control(
         "CT-19",
         "Images du jour, sans variable ni étiquette inattendue",
         (f"{CIS}4.10",),
-        _ruled("images et variables attendues", ".Config.Image", confinement.image),
+        _by_rules("images et variables attendues", ".Config.Image", confinement.image),
     ),
     Control("CT-20", "Description des images : rien d'inattendu", (f"{CIS}4.10",), _images),
     Control("CT-21", "Images faites d'une même base, connue par son empreinte", (), _bases),
-    Control("CT-22", "Corrections de Debian reçues", (f"{CIS}4.4",), _corrections),
+    Control("CT-22", "Corrections de Debian reçues", (f"{CIS}4.4",), _security_updates),
     Control("CT-23", "Les disques dédiés sont montés, et portent leurs données", (), _disks),
 )

@@ -1,4 +1,4 @@
-"""etcd: who may speak to it, as whom, and what each may touch."""
+"""Controls on etcd: authentication, users, permissions, version and leases."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from citadelle.model.topology.credentials import PATRONI_USER
 
 MANUAL = "Manuel etcd 3.5, Role-based access control"
 
-# Patroni keeps one a node, and leaves one behind at each restart until it expires.
+# Patroni holds one lease per node, and each restart leaves one behind until it expires.
 LEASES = 50
 
 
@@ -34,19 +34,19 @@ def _session(cluster: Cluster, user: str) -> Etcd:
 
 
 def value(cluster: Cluster, name: str) -> Any:  # noqa: ANN401  # JSON
-    """Return one of the cluster's own keys, as it lies in etcd."""
+    """Return the decoded JSON value of one of the cluster's keys in etcd."""
     key = etcd.key_of(etcd.prefix(cluster.topology) + name)
     [found] = _session(cluster, "root").call("/kv/range", key)["kvs"]
     return json.loads(base64.b64decode(found["value"]))
 
 
 def _command(arguments: str, user: str = "root") -> str:
-    """The operator's own tool gives the password to etcdctl, outside of its command line."""
+    """Return the auditor's command; the task keeps the password off etcdctl's command line."""
     return f'invoke etcdctl --user {user} --arguments "{arguments}"'
 
 
-def _refused(call: functools.partial[dict[str, Any]]) -> str:
-    """Return etcd's own reason, empty when it answers."""
+def _refusal(call: functools.partial[dict[str, Any]]) -> str:
+    """Return etcd's error message for a call, or an empty string if it succeeds."""
     try:
         call()
     except EtcdError as error:
@@ -55,11 +55,13 @@ def _refused(call: functools.partial[dict[str, Any]]) -> str:
 
 
 def _authentication(cluster: Cluster) -> Finding:
-    stranger = Etcd(cluster)
+    anonymous = Etcd(cluster)
     body = etcd.range_of(etcd.prefix(cluster.topology))
-    said = _refused(functools.partial(stranger.call, "/kv/range", body))
-    faults = [] if "user name is empty" in said else [f"lecture sans mot de passe : {said or 'OK'}"]
-    good = f"lecture avec un certificat, sans mot de passe : refus (« {said} »)"
+    reason = _refusal(functools.partial(anonymous.call, "/kv/range", body))
+    faults = (
+        [] if "user name is empty" in reason else [f"lecture sans mot de passe : {reason or 'OK'}"]
+    )
+    good = f"lecture avec un certificat, sans mot de passe : refus (« {reason} »)"
     return judged(faults, good, _command("auth status"))
 
 
@@ -82,21 +84,21 @@ def _role(cluster: Cluster) -> Finding:
     return judged(faults, good, _command(f"role get {PATRONI_ROLE}"))
 
 
-def _outside(cluster: Cluster) -> Finding:
+def _outside_prefix(cluster: Cluster) -> Finding:
     call = _session(cluster, PATRONI_USER).call
     scope = cluster.name
-    places: dict[str, dict[str, object]] = {
+    ranges: dict[str, dict[str, object]] = {
         f"/service/{scope}2/": etcd.range_of(f"/service/{scope}2/"),
         "toutes les clés": {"key": "AA==", "range_end": "AA=="},
     }
-    tries = {name: ("/kv/range", body) for name, body in places.items()}
+    tries = {name: ("/kv/range", body) for name, body in ranges.items()}
     tries["liste des utilisateurs"] = ("/auth/user/list", {})
 
     def faults() -> Iterator[str]:
         for name, (path, body) in tries.items():
-            said = _refused(functools.partial(call, path, body))
-            if "permission denied" not in said:
-                yield f"{PATRONI_USER} lit {name} : {said or 'accordé'}"
+            reason = _refusal(functools.partial(call, path, body))
+            if "permission denied" not in reason:
+                yield f"{PATRONI_USER} lit {name} : {reason or 'accordé'}"
 
     good = f"{', '.join(tries)} : « permission denied »"
     return judged(faults(), good, _command("get --prefix / --keys-only", PATRONI_USER))
@@ -122,8 +124,8 @@ def _profiler(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.etcd, faults), "/debug/pprof/ : 404", command)
 
 
-def _minimum(cluster: Cluster) -> Finding:
-    """The index that etcd comes from is not dated: only its version shows an old state replayed."""
+def _version(cluster: Cluster) -> Finding:
+    """Check etcd's version: its package index is undated, so nothing else reveals a rollback."""
     found = versions.said(cluster, "etcd")
     least = versions.numbers(ETCD_MINIMUM)
     faults = [f"{name} : {text}" for name, text in found.items() if versions.numbers(text) < least]
@@ -132,7 +134,7 @@ def _minimum(cluster: Cluster) -> Finding:
 
 
 def _leases(cluster: Cluster) -> Finding:
-    """LeaseGrant asks no password (etcd 3.5): who has a client's certificate fills the members."""
+    """Count the leases: in etcd 3.5, a client certificate is enough to fill a member with them."""
     count = len(_session(cluster, "root").call("/lease/leases", {}).get("leases", []))
     faults = [f"{count} baux : quelqu'un en crée sans fin"] if count > LEASES else []
     good = f"{count} baux (quelques-uns par nœud PostgreSQL ; au plus {LEASES})"
@@ -143,8 +145,8 @@ CONTROLS = (
     Control("ET-01", "Un certificat seul ne donne rien", (MANUAL,), _authentication),
     Control("ET-02", "Deux utilisateurs, un rôle chacun", (MANUAL,), _users),
     Control("ET-03", "Le rôle de Patroni se limite à son préfixe", (MANUAL,), _role),
-    Control("ET-04", "Patroni ne lit ni n'administre rien d'autre", (MANUAL,), _outside),
+    Control("ET-04", "Patroni ne lit ni n'administre rien d'autre", (MANUAL,), _outside_prefix),
     Control("ET-05", "Pas de profileur", (), _profiler),
-    Control("ET-06", "Pas d'etcd plus ancien que celui du projet", (), _minimum),
+    Control("ET-06", "Pas d'etcd plus ancien que celui du projet", (), _version),
     Control("ET-07", "Pas plus de baux que Patroni n'en demande", (), _leases),
 )

@@ -1,4 +1,4 @@
-"""Whether the data, the WAL, the logs and the backups lie on dm-crypt, on each server."""
+"""Check that the data, the WAL, the logs and the backups are on dm-crypt, on each server."""
 
 from __future__ import annotations
 
@@ -8,14 +8,19 @@ from citadelle.audit.control import Finding
 from citadelle.audit.reads import everywhere, inside, judged
 from citadelle.model.cluster import Cluster
 
-NODE = {"/var/lib/citadelle": "données", "/var/lib/wal": "WAL", "/var/log/citadelle": "journal"}
-REPOSITORY = {
+NODE_FOLDERS = {
+    "/var/lib/citadelle": "données",
+    "/var/lib/wal": "WAL",
+    "/var/log/citadelle": "journal",
+}
+REPOSITORY_FOLDERS = {
     "/var/lib/pgbackrest/backup": "sauvegardes",
     "/var/lib/pgbackrest/archive": "WAL archivé",
     "/var/lib/pgbackrest/drill": "essais de restauration",
 }
-# Given sysfs and some folders, prints those that are in clear, with their device. LVM and RAID are
-# encrypted when all that they lie on is. dm-integrity and dm-verity are CRYPT- too, and in clear.
+# This script takes the path of sysfs and some folders, and prints the unencrypted folders with
+# their device. An LVM or RAID device is encrypted if all its underlying devices are. dm-integrity
+# and dm-verity also have a CRYPT- prefix, but do not encrypt.
 IN_CLEAR = """
 encrypted() (
   grep -Eqs '^CRYPT-(LUKS|PLAIN)' "$1/dm/uuid" && exit
@@ -32,15 +37,17 @@ done
 
 
 def at_rest(cluster: Cluster) -> Finding:
-    """Ask each server's kernel, from the containers that mount them."""
+    """Check in each server's sysfs that data, WAL, logs and backups are stored on dm-crypt."""
     topology = cluster.topology
-    places = dict.fromkeys(cluster.pg, NODE) | {f"{n}-jobs": REPOSITORY for n in topology.backup}
+    folders = dict.fromkeys(cluster.pg, NODE_FOLDERS) | {
+        f"{n}-jobs": REPOSITORY_FOLDERS for n in topology.backup
+    }
 
     def faults(name: str) -> Iterator[str]:
-        said = inside(cluster, name, "sh", "-c", IN_CLEAR, "sh", "/sys", *places[name])
-        rows = map(str.split, said.splitlines())
-        if clear := ", ".join(f"{places[name][folder]} ({device})" for folder, device in rows):
+        output = inside(cluster, name, "sh", "-c", IN_CLEAR, "sh", "/sys", *folders[name])
+        rows = map(str.split, output.splitlines())
+        if clear := ", ".join(f"{folders[name][folder]} ({device})" for folder, device in rows):
             yield f"sans dm-crypt sur {topology.container(name).machine.name} : {clear}"
 
     good = "données, WAL, journaux et sauvegardes sur dm-crypt"
-    return judged(everywhere([*places], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")
+    return judged(everywhere([*folders], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")

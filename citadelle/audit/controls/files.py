@@ -1,7 +1,7 @@
-"""What was delivered to each container: modes and owners, secrets and keys, read from volumes.
+"""Inspect the containers' volumes: file modes, owners and contents, secrets and private keys.
 
-A short-lived container, without a network, sees all volumes read-only; it carries none of the
-cluster's labels, so that nothing takes it for a part of it.
+A short-lived container without a network mounts the volumes read-only. It has none of the cluster's
+labels, so that no other command takes it for a part of the cluster.
 """
 
 from __future__ import annotations
@@ -34,9 +34,10 @@ DIRECTORY_MODE = 0o500
 PRIVATE_KEY = re.compile(
     rb"-----BEGIN ([A-Z ]*)PRIVATE KEY-----.+?-----END \1PRIVATE KEY-----\n?", re.DOTALL
 )
-# The needles lie among the haystacks, in memory: each must be found there, or grep did not work.
-# Its code says nothing more (2 when a file went away meanwhile); unread files are listed after.
-# Files over 64 Mio are an application's tables: terabytes to read, where no component writes.
+# The canaries (the strings to search for) are also written to a tmpfs among the volumes: grep must
+# find each one there, or it did not work. Its exit code is of no use (2 when a file vanishes), so
+# unreadable files are listed afterwards. Outside etcd, files over 64 MiB are skipped: they are
+# application tables, possibly terabytes, to which no component writes.
 WITNESS = "temoin"
 SEARCH = (
     f"cat > {WITNESS}/aiguilles; "
@@ -65,7 +66,7 @@ Delivered = dict[str, tuple[File, ...]]
 
 @once
 def delivered(cluster: Cluster) -> Delivered:
-    """Return everything that each reader's volume holds, by the reader's name."""
+    """Return the contents of each consumer's configuration volume, by container name."""
     names = [container.name for container in cluster.topology.consumers]
     found = []
     for volumes in _by_machine(cluster, [f"conf-{name}" for name in names]):
@@ -76,7 +77,7 @@ def delivered(cluster: Cluster) -> Delivered:
 
 
 def _by_machine(cluster: Cluster, volumes: Sequence[str]) -> list[list[LocatedName]]:
-    """Return the volumes' full names, those of one machine together."""
+    """Return the volumes' full names, grouped by machine."""
     full = [delivery.volume(cluster.topology, volume) for volume in volumes]
     return [
         [one for one in full if one.machine == m] for m in dict.fromkeys(v.machine for v in full)
@@ -110,18 +111,18 @@ def in_data(cluster: Cluster) -> tuple[secret_scan.Hit, ...]:
 
 
 def _hits(cluster: Cluster, volumes: Sequence[LocatedName]) -> set[secret_scan.Hit]:
-    needles = secret_scan.of_cluster(cluster)
+    canaries = secret_scan.of_cluster(cluster)
     argv = _reader(cluster, volumes, "sh", "-c", SEARCH)
     hits = set()
-    with streams.command(argv, stdin=b"\n".join(needles)) as stream:
+    with streams.command(argv, stdin=b"\n".join(canaries)) as stream:
         for line in stream:
             path, _, text = line.rstrip(b"\n").partition(b"\0")
             place = path.decode(errors="replace").removeprefix("./")
             if not text:
                 raise CitadelleError(f"Non lu dans les données : {place}")
-            hits.add(secret_scan.Hit(needles[text], place))
+            hits.add(secret_scan.Hit(canaries[text], place))
     found = {hit for hit in hits if hit.place.startswith(f"{WITNESS}/")}
-    if {hit.name for hit in found} != set(needles.values()):
+    if {hit.name for hit in found} != set(canaries.values()):
         raise CitadelleError("La recherche dans les données n'a pas trouvé ses propres témoins.")
     return hits - found
 
@@ -129,9 +130,9 @@ def _hits(cluster: Cluster, volumes: Sequence[LocatedName]) -> set[secret_scan.H
 def _reader(
     cluster: Cluster, volumes: Sequence[LocatedName], program: str, *arguments: str
 ) -> list[str]:
-    """Return the command line of a container that reads volumes, and can do nothing else."""
+    """Return the command line of a confined container that can only read these volumes."""
     machine, start = volumes[0].machine, f"{cluster.name}_"
-    # The engine would make a missing volume without a word.
+    # The engine would silently create a missing volume.
     if missing := {*volumes} - {*owned(cluster, "volume", [machine])}:
         raise CitadelleError(f"Volumes absents : {', '.join(sorted(missing))}.")
     mounts: list[Mount] = [Tmpfs(f"/volumes/{WITNESS}")]
@@ -153,7 +154,7 @@ def _reader(
 
 
 def misplaced(container: Container, files: Iterable[File], expected: set[str]) -> Iterator[str]:
-    """Yield delivered files that others may read, that are not listed, or that miss."""
+    """Yield each delivered file that has a wrong mode, owner or type, is unlisted or is missing."""
     owner = reader(container.role)
     paths = set()
     for file in files:
@@ -174,7 +175,7 @@ def misplaced(container: Container, files: Iterable[File], expected: set[str]) -
 def altered(
     container: Container, files: Iterable[File], expected: Mapping[str, bytes]
 ) -> Iterator[str]:
-    """Yield delivered files that miss, or whose content is not what would be delivered now."""
+    """Yield each delivered file that is missing, or differs from what would be delivered now."""
     found = {file.path: file.content for file in files if file.regular}
     for path, content in sorted(expected.items()):
         if path not in found:
@@ -184,34 +185,34 @@ def altered(
 
 
 def misheld(
-    container: Container, files: Iterable[File], needles: dict[bytes, str]
+    container: Container, files: Iterable[File], canaries: dict[bytes, str]
 ) -> Iterator[str]:
-    """Yield secrets that a container's files hold without being listed, or the other way."""
+    """Yield each secret that a container's files hold but should not, or lack but should hold."""
     content = [(file.path, [file.content]) for file in files if file.regular]
-    hits = secret_scan.search(content, needles).hits
+    hits = secret_scan.search(content, canaries).hits
     allowed = held_by(container.role)
     for hit in hits:
         if hit.name not in allowed:
             yield f"{hit.name} en clair dans {container.name}:{hit.place}"
-    # Those of servers outside the cluster are only written while .env names their address.
+    # The secret of an external server is only delivered while .env has that server's address.
     for name in sorted(allowed - LENT.keys() - {hit.name for hit in hits}):
         yield f"{name} absent des fichiers de {container.name}, qui devraient l'avoir"
 
 
 def public_key(pem: bytes) -> bytes:
-    """Return the public half (DER) of a private key; ValueError when it is none."""
+    """Return the public key (DER) of a PEM private key; raise ValueError if it is invalid."""
     key = load_pem_private_key(pem, None)
     return key.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def keys_of(home: Home) -> dict[bytes, str]:
-    """Return each private key of the operator's disk, as ``plane/name`` by its public half."""
+    """Map the public key of each private key on the operator's disk to its ``plane/name``."""
     paths = sorted(home.pki.glob("*/*.key"))
     return {public_key(path.read_bytes()): f"{path.parent.name}/{path.stem}" for path in paths}
 
 
 def owners(cluster: Cluster) -> dict[str, str]:
-    """Return the container that each key in service, as ``plane/name``, is for."""
+    """Map each private key in service, as ``plane/name``, to the container that owns it."""
     found = {}
     for spec in certificates(cluster.topology):
         key = site.key if (site := folder.shown(cluster.home, spec)) else None
@@ -222,7 +223,7 @@ def owners(cluster: Cluster) -> dict[str, str]:
 
 
 def strange_keys(found: Delivered, keys: dict[bytes, str], owners: dict[str, str]) -> Iterator[str]:
-    """Yield private keys outside their only owner's volume, and owners without theirs."""
+    """Yield each private key that is outside its owner's volume, or missing from it."""
     held = set()
     for name, files in sorted(found.items()):
         for file in files:
@@ -237,7 +238,7 @@ def strange_keys(found: Delivered, keys: dict[bytes, str], owners: dict[str, str
 
 
 def _public(pem: bytes) -> bytes:
-    """Return the public half, nothing for what looks like a key and cannot be read as one."""
+    """Return the public key, or empty bytes if the PEM block is not a readable key."""
     try:
         return public_key(pem)
     except (ValueError, TypeError):

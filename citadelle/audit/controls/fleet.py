@@ -1,4 +1,4 @@
-"""The cluster's containers as they are now: the engine's description, the kernel's inside."""
+"""Inspect the cluster's containers, through the engine and through /proc inside each of them."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from citadelle.model.topology.roles import TOOLS
 
 @once
 def inspected(cluster: Cluster) -> dict[str, Confinement]:
-    """Return what the engine knows of each container of the cluster, by the topology's name."""
+    """Return the engine's description of each container, by its name in the topology."""
     names = owned(cluster, "container")
     return named(cluster.topology, security.find(*names))
 
 
 def named(topology: Topology, found: list[Confinement]) -> dict[str, Confinement]:
-    """Return the containers by name, and in their network mode the name for the identifier."""
+    """Index containers by name, and replace the container ID in their network mode by a name."""
     names = {item.container.id: topology.short(item.container.name) for item in found}
     modes = {f"container:{identifier}": f"container:{name}" for identifier, name in names.items()}
     return {
@@ -38,13 +38,13 @@ def named(topology: Topology, found: list[Confinement]) -> dict[str, Confinement
 
 
 def operators(found: Confinement) -> bool:
-    """Tell whether this is the container of an operator's command, or a copy that one restored."""
+    """Return whether this is an operator's tools container, or a restored side copy."""
     return found.container.service == TOOLS or "copy" in found.container.labels
 
 
 @once
 def kernel(cluster: Cluster) -> dict[str, Inside]:
-    """Return what the kernel says inside each running container."""
+    """Return the processes, mounts and routes that /proc shows in each container."""
     names = [row.name for row in expected(cluster.topology) if row.name in inspected(cluster)]
 
     def read(name: str) -> Inside:

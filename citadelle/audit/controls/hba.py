@@ -1,7 +1,7 @@
-"""pg_hba.conf of each PostgreSQL: who may enter from where, by what proof.
+"""Controls on client authentication in PostgreSQL: hba rules, LDAP, and the limits of roles.
 
-The view reads the file, not what was loaded (manual, 52.10): that these are the rules in force
-is asked apart, by every control.
+pg_hba_file_rules shows the file, not the loaded rules (manual, 52.10). PG-01 to PG-06 therefore
+also check that the file has not changed since it was loaded.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ SELECT json_build_array(line_number::text, coalesce(error, ''), coalesce(type, '
 FROM pg_hba_file_rules ORDER BY line_number;
 """
 SHOWN_QUERY = "SELECT * FROM pg_hba_file_rules ORDER BY line_number"
-# As citadelle/apply/reload.py does: `change` is when the file was written, and a file that was
-# there before the server started is older than what it loaded. In whole seconds: a change within
-# the second of the last reading passes.
+# This is the same test as in citadelle/apply/reload.py. `change` is when the file was written, so a
+# file that predates the server's start is older than the load time. It is in whole seconds: a
+# change within the second of the last reload goes unnoticed.
 UNREAD = """
 SELECT 'pg_hba.conf changé le ' || date_trunc('second', file.change)
     || ', après sa dernière lecture : ces règles ne sont pas celles en vigueur'
@@ -34,15 +34,16 @@ WHERE file.change > pg_conf_load_time();
 """
 TCP = ("host", "hostssl")
 HOST_MASK = "255.255.255.255"
-# SCRAM (RFC 7677) or a certificate over TCP, the system account over the socket; or a refusal.
-PROOFS = {"hostssl": ("scram-sha-256", "cert", "reject"), "local": ("peer", "reject")}
+# The allowed methods are SCRAM (RFC 7677) or a certificate over TCP, peer on the socket, and
+# reject.
+METHODS = {"hostssl": ("scram-sha-256", "cert", "reject"), "local": ("peer", "reject")}
 CIS = "CIS PostgreSQL 17 v1.1.0, 5.4"
 MANUAL = "Manuel PostgreSQL 17, 20.1"
 
 
 @dataclass(frozen=True)
 class Rule:
-    """One line; ``error`` is empty when PostgreSQL understood it."""
+    """One hba rule; ``error`` is empty when PostgreSQL could parse it."""
 
     number: str
     error: str
@@ -60,13 +61,13 @@ class Rule:
 
     @property
     def for_all(self) -> bool:
-        """Tell whether the line speaks of everybody, everywhere, for all ordinary databases."""
+        """Whether the rule matches every user, address and ordinary database."""
         return (self.databases, self.users, self.address) == (("all",), ("all",), "all")
 
 
 @once
 def rules(cluster: Cluster, node: str) -> tuple[Rule, ...]:
-    """Return a node's lines in the order in which PostgreSQL tries them."""
+    """Return a node's hba rules in the order in which PostgreSQL tries them."""
     return tuple(_rule(row) for row in sql(cluster, node, QUERY) if row)
 
 
@@ -75,7 +76,7 @@ def _rule(row: str) -> Rule:
 
 
 def admitted(found: tuple[Rule, ...], user: str, database: str) -> Iterator[Rule]:
-    """Yield the TCP lines that may let a role into a database, up to the one that refuses it."""
+    """Yield the TCP rules that may admit a role to a database, up to one that always rejects it."""
     for rule in found:
         if rule.kind not in TCP or not _may_match(rule, user, database):
             continue
@@ -86,19 +87,22 @@ def admitted(found: tuple[Rule, ...], user: str, database: str) -> Iterator[Rule
 
 
 def _may_match(rule: Rule, user: str, database: str) -> bool:
-    """``all`` names no replication (manual, 20.1); groups and patterns may name anybody."""
+    """Return whether a rule may apply to a role and a database.
+
+    ``all`` does not match replication (manual, 20.1); a group or a pattern may match any name.
+    """
     everything = {"all"} if database != "replication" else set()
     refuses = rule.method == "reject"
-    users = {user, "all"} & set(rule.users) or (not refuses and _pattern(rule.users))
+    users = {user, "all"} & set(rule.users) or (not refuses and _has_pattern(rule.users))
     databases = ({database} | everything) & set(rule.databases)
-    return bool(users) and bool(databases or (not refuses and _pattern(rule.databases)))
+    return bool(users) and bool(databases or (not refuses and _has_pattern(rule.databases)))
 
 
-def _pattern(words: tuple[str, ...]) -> bool:
+def _has_pattern(words: tuple[str, ...]) -> bool:
     return any(word.startswith(("/", "+", "same")) for word in words)
 
 
-def _check(cluster: Cluster, good: str, faults: list[str]) -> Finding:
+def _conclude(cluster: Cluster, good: str, faults: list[str]) -> Finding:
     unread = everywhere(cluster.pg, lambda node: (row for row in sql(cluster, node, UNREAD) if row))
     command = sql_command(cluster, cluster.pg[0], SHOWN_QUERY)
     return judged([*unread, *faults], f"{', '.join(cluster.pg)} : {good}", command)
@@ -110,20 +114,20 @@ def _encrypted(cluster: Cluster) -> Finding:
             if rule.kind not in ("hostssl", "local") and rule.method != "reject":
                 yield f"{rule} accepte sans TLS"
 
-    return _check(cluster, "aucune ligne n'accepte sans TLS", everywhere(cluster.pg, faults))
+    return _conclude(cluster, "aucune ligne n'accepte sans TLS", everywhere(cluster.pg, faults))
 
 
-def _proofs(cluster: Cluster) -> Finding:
+def _auth_methods(cluster: Cluster) -> Finding:
     chosen = bool(cluster.settings.catalog.ldap_accounts)
 
     def faults(node: str) -> Iterator[str]:
         for rule in rules(cluster, node):
             ldap = chosen and (rule.kind, rule.method) == ("hostssl", "ldap")
-            if not ldap and rule.method not in PROOFS.get(rule.kind, ("reject",)):
+            if not ldap and rule.method not in METHODS.get(rule.kind, ("reject",)):
                 yield f"{rule} : preuve trop faible"
 
     good = f"SCRAM, certificat, {'annuaire (PG-07), ' if chosen else ''}peer (socket) ou refus"
-    return _check(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, everywhere(cluster.pg, faults))
 
 
 def _databases(topology: Topology) -> tuple[str, ...]:
@@ -140,26 +144,26 @@ def _superuser(cluster: Cluster) -> Finding:
                     yield f"{rule} laisse entrer {user} ({database})"
 
     good = f"{user} n'entre que par la socket et 127.0.0.1"
-    return _check(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, everywhere(cluster.pg, faults))
 
 
-def _internal(cluster: Cluster) -> Finding:
-    places = _places(cluster.topology)
+def _internal_roles(cluster: Cluster) -> Finding:
+    sources = _internal_addresses(cluster.topology)
 
     def faults(node: str) -> Iterator[str]:
-        for user, addresses in places.items():
+        for user, addresses in sources.items():
             for database in _databases(cluster.topology):
                 for rule in admitted(rules(cluster, node), user, database):
                     exact = rule.address in addresses and rule.mask == HOST_MASK
                     if not exact or "clientcert=verify-full" not in rule.options:
                         yield f"{rule} : {user} d'ailleurs, ou sans certificat à son nom"
 
-    good = f"{', '.join(places)} : adresses du cluster, certificat à leur nom et SCRAM"
-    return _check(cluster, good, everywhere(cluster.pg, faults))
+    good = f"{', '.join(sources)} : adresses du cluster, certificat à leur nom et SCRAM"
+    return _conclude(cluster, good, everywhere(cluster.pg, faults))
 
 
-def _places(topology: Topology) -> dict[str, set[str]]:
-    """Return the addresses from which each internal role works."""
+def _internal_addresses(topology: Topology) -> dict[str, set[str]]:
+    """Return the addresses from which each internal role connects."""
     s = topology.settings
     pods = {str(topology.address(node, "pg")) for node in topology.pg}
     poolers = set(map(str, topology.pooler_addresses()))
@@ -175,12 +179,12 @@ def _socket(cluster: Cluster) -> Finding:
             if rule.kind == "local" and rule.method != "reject" and not set(rule.users) <= allowed:
                 yield f"{rule} ouvre la socket"
 
-    return _check(
+    return _conclude(
         cluster, f"socket : {', '.join(sorted(allowed))} seuls", everywhere(cluster.pg, faults)
     )
 
 
-def _closed(cluster: Cluster) -> Finding:
+def _default_reject(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         found = rules(cluster, node)
         yield from (f"{rule} : {rule.error}" for rule in found if rule.error)
@@ -188,19 +192,23 @@ def _closed(cluster: Cluster) -> Finding:
             yield "la dernière ligne ne refuse pas tout"
 
     good = "aucune ligne en erreur, la dernière refuse tout"
-    return _check(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, everywhere(cluster.pg, faults))
 
 
 CONTROLS = (
     Control("PG-01", "Aucune entrée par TCP sans TLS", (CIS, MANUAL), _encrypted),
-    Control("PG-02", "Aucune preuve faible (trust, password, md5, ident)", (CIS, MANUAL), _proofs),
+    Control(
+        "PG-02", "Aucune preuve faible (trust, password, md5, ident)", (CIS, MANUAL), _auth_methods
+    ),
     Control("PG-03", "Le superutilisateur n'entre pas par le réseau", (), _superuser),
-    Control("PG-04", "Rôles internes : leur adresse, leur certificat, leur secret", (), _internal),
+    Control(
+        "PG-04", "Rôles internes : leur adresse, leur certificat, leur secret", (), _internal_roles
+    ),
     Control(
         "PG-05",
         "La socket Unix est réservée aux comptes du système",
         ("CIS PostgreSQL 17 v1.1.0, 5.3",),
         _socket,
     ),
-    Control("PG-06", "Ce qu'aucune ligne ne nomme est refusé", (MANUAL,), _closed),
+    Control("PG-06", "Ce qu'aucune ligne ne nomme est refusé", (MANUAL,), _default_reject),
 )

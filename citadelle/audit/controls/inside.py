@@ -1,4 +1,4 @@
-"""What the kernel says inside a container: pure rules over /proc, read in one command."""
+"""Rules on what /proc shows inside a container: processes, mounts and routes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from citadelle.audit.controls.rights import CAPABILITIES, Expected
 from citadelle.model.network.dns_names import RESOLVER_UID
 
-# One reading of everything. A process may end between its listing and its reading: it is then
-# not there any more, and process 1, which must be, is checked below.
+# One command reads everything. A process that exits between the listing and the read is skipped;
+# `process_capabilities` checks that process 1 was read.
 READ = (
     'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; '
     "echo ===; cat /proc/self/mounts; echo ===; cat /proc/net/route"
 )
-# The kernel's and the engine's own file systems (OCI runtime specification, config-linux).
+# These file systems belong to the kernel and the engine (OCI runtime specification, config-linux).
 SYSTEM = ("/proc", "/dev", "/sys")
 FILTERED = "2"  # SECCOMP_MODE_FILTER (linux/seccomp.h)
 TMPFS_FLAGS = {"nosuid", "nodev", "noexec"}
@@ -22,7 +22,7 @@ TMPFS_FLAGS = {"nosuid", "nodev", "noexec"}
 
 @dataclass(frozen=True)
 class Mount:
-    """A mounted file system, as /proc/self/mounts has it."""
+    """One line of /proc/self/mounts."""
 
     place: str
     kind: str
@@ -31,7 +31,7 @@ class Mount:
 
 @dataclass(frozen=True)
 class Inside:
-    """The container's own processes (/proc/<pid>/status), its mounts, its routes."""
+    """What /proc shows in a container: its own processes' status, its mounts and its routes."""
 
     processes: tuple[dict[str, str], ...]
     mounts: tuple[Mount, ...]
@@ -42,31 +42,33 @@ KernelRule = Callable[[Expected, Inside], Iterator[str]]
 
 
 def parse(text: str) -> Inside:
-    """Return what READ printed."""
+    """Parse the output of the ``READ_PROC`` script."""
     statuses, mounts, routes = text.split("===\n")
     rows = (line.split() for line in mounts.splitlines())
     return Inside(
-        _own([_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]),
+        _descendants_of_init(
+            [_status_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]
+        ),
         tuple(Mount(row[1], row[2], frozenset(row[3].split(","))) for row in rows),
         tuple(row.split()[0] for row in routes.splitlines()[1:] if row.split()[1] == "0" * 8),
     )
 
 
-def _fields(text: str) -> dict[str, str]:
+def _status_fields(text: str) -> dict[str, str]:
     lines = (line.partition(":") for line in f"Name:{text}".splitlines())
     return {key: value.strip() for key, _, value in lines}
 
 
-def _own(statuses: list[dict[str, str]]) -> tuple[dict[str, str], ...]:
-    """Return process 1 and those that descend from it; `docker exec` starts others beside."""
+def _descendants_of_init(statuses: list[dict[str, str]]) -> tuple[dict[str, str], ...]:
+    """Return process 1 and its descendants, which leaves out those of `docker exec`."""
     family = {"1"}
-    for _ in statuses:  # as deep as there are processes
+    for _ in statuses:  # the tree is at most this deep
         family |= {s["Pid"] for s in statuses if s["PPid"] in family}
     return tuple(s for s in statuses if s["Pid"] in family)
 
 
 def accounts(expected: Expected, found: Inside) -> Iterator[str]:
-    """Yield processes of another account, or that could take one back."""
+    """Yield a fault for processes with an unexpected uid, with several uids, or in group root."""
     for process in found.processes:
         if len(set(process["Uid"].split())) > 1:
             yield f"processus {process['Name']} : plusieurs comptes ({process['Uid']})"
@@ -79,17 +81,22 @@ def accounts(expected: Expected, found: Inside) -> Iterator[str]:
 
 
 def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
-    """Yield processes that have, or could regain, what the table does not give."""
+    """Yield each process that has, or could regain, capabilities other than the listed ones."""
     for process in found.processes:
         uid = int(process["Uid"].split()[0])
-        allowed = [_mask(names) for owner, names in expected.rights.processes if owner == uid]
-        # The resolver hands its capability on to nft.
+        allowed = [
+            _capability_mask(names) for owner, names in expected.rights.processes if owner == uid
+        ]
+        # The resolver passes its capability on to nft.
         exact = () if uid == RESOLVER_UID else ("CapInh", "CapAmb")
         for kind in (k for k in ("CapPrm", "CapEff", "CapInh", "CapAmb") if k not in exact):
             if (mask := int(process[kind], 16)) not in allowed:
                 yield f"processus {process['Name']} (uid {uid}) : {kind} = {mask:#x}"
         passed = int(process["CapPrm"], 16) if expected.rights.ambient else 0
-        rest = {"CapBnd": _mask(expected.rights.bounding), **dict.fromkeys(exact, passed)}
+        rest = {
+            "CapBnd": _capability_mask(expected.rights.bounding),
+            **dict.fromkeys(exact, passed),
+        }
         for kind, wanted in rest.items():
             if (mask := int(process[kind], 16)) != wanted:
                 yield f"processus {process['Name']} : {kind} = {mask:#x} au lieu de {wanted:#x}"
@@ -98,21 +105,21 @@ def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
 
 
 def no_new_privileges(_: Expected, found: Inside) -> Iterator[str]:
-    """Yield processes that a set-uid program would raise."""
+    """Yield each process that could gain privileges through a setuid program."""
     for process in found.processes:
         if process["NoNewPrivs"] != "1":
             yield f"processus {process['Name']} : NoNewPrivs = {process['NoNewPrivs']}"
 
 
 def system_calls(_: Expected, found: Inside) -> Iterator[str]:
-    """Yield processes without a filter of system calls."""
+    """Yield each process that has no seccomp filter."""
     for process in found.processes:
         if process["Seccomp"] != FILTERED:
             yield f"processus {process['Name']} : Seccomp = {process['Seccomp']}"
 
 
 def writable_places(expected: Expected, found: Inside) -> Iterator[str]:
-    """Yield file systems that can be written but for data and the listed tmpfs."""
+    """Yield each writable mount that is neither a data volume nor a listed, restricted tmpfs."""
     data = {place for _, place, writable in expected.mounts if writable}
     for mount in found.mounts:
         if mount.place.startswith(SYSTEM) or "rw" not in mount.options:
@@ -126,5 +133,5 @@ def writable_places(expected: Expected, found: Inside) -> Iterator[str]:
         yield "montage de la racine non lu"
 
 
-def _mask(names: frozenset[str]) -> int:
+def _capability_mask(names: frozenset[str]) -> int:
     return sum(1 << CAPABILITIES[name] for name in names)

@@ -1,4 +1,4 @@
-"""The cluster's networks: closed as the design says, and tried from inside."""
+"""Check that the cluster's networks are isolated, by their settings and by test connections."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.networks import NETWORKS
 
 PUBLISHED, OUTGOING = "front", "out"
-# A machine next door answers, or refuses, within milliseconds.
+# A nearby host accepts or refuses a connection within milliseconds.
 ANSWER_SECONDS = 2
-# What a machine outside may offer or refuse: names, HTTPS, HTTP.
+# An outside host is likely to accept or refuse these ports: DNS, HTTPS and HTTP.
 OUTSIDE_PORTS = (53, 443, 80)
 ROUTES, RESOLVERS = Path("/proc/net/route"), Path("/etc/resolv.conf")
-# On this machine's own address, where nothing listens (tcpmux, RFC 1078).
+# Nothing listens on this port of the host's own address (tcpmux, RFC 1078).
 REFUSED_PORT = 1
-# What bash says of a connection that got no further than this machine (errno(3)).
+# bash prints one of these errors when a connection did not leave the host (errno(3)).
 NOWHERE = ("Network is unreachable", "No route to host", "Connection timed out")
 TIMED_OUT = "code 124"  # timeout(1)
 PROBE = (
@@ -36,18 +36,18 @@ PROBE = (
 )
 
 SSH_PORT = 22
-# Of scripts/server/citadelle-reseau, as nft lists them.
+# These are the rules of scripts/server/citadelle-reseau, as nft lists them.
 BRIDGE_RULES = (
     'iifname "ctdi*" oifname != "ctdi*" drop',
     'iifname != "ctdi*" oifname "ctdi*" drop',
     'iifname "ctdc*" oifname != "ctdc*" ct state new drop',
 )
 
-Outside = tuple[str, int]
+Target = tuple[str, int]
 
 
 def network_faults(topology: Topology, network: str, found: Network) -> Iterator[str]:
-    """Yield what would let a network of the cluster be entered or left."""
+    """Yield each setting of a network that would let traffic in or out."""
     if found.driver != "bridge":
         yield f"{network} : pilote {found.driver}"
     if found.ipv6:
@@ -59,14 +59,14 @@ def network_faults(topology: Topology, network: str, found: Network) -> Iterator
         yield f"{network} : {', '.join(subnets)} au lieu de {topology.subnets[network]}"
     if network not in (PUBLISHED, OUTGOING) and not found.internal:
         yield f"{network} : réseau non interne"
-    # On several machines it leads to the others: the pods' filters say what leaves.
+    # With several machines, this network links them, and the pods' filters restrict what leaves.
     closed = network == PUBLISHED and not topology.several
     if closed and not found.closed:
         yield f"{network} : la traduction d'adresse donne une sortie"
 
 
 def strangers(network: str, found: Network, known: Iterable[str]) -> Iterator[str]:
-    """Yield what is attached to a network besides the cluster's own containers."""
+    """Yield each container that is attached to a network without belonging to the cluster."""
     for attached in found.members:
         if attached not in known:
             yield f"{network} : {attached} y est attaché"
@@ -74,28 +74,28 @@ def strangers(network: str, found: Network, known: Iterable[str]) -> Iterator[st
 
 @once
 def described(cluster: Cluster) -> list[tuple[str, Network]]:
-    """Return what the engines know of the cluster's networks, each on every machine that has it."""
+    """Return the cluster's networks by short name, once for each machine that has them."""
     found = map(engine.networks.get, owned(cluster, "network"))
     return [(item.name.removeprefix(f"{cluster.name}_"), item) for item in found]
 
 
 def inspected(cluster: Cluster) -> dict[str, Network]:
-    """Return the same, one machine standing for all; KeyError when a network is nowhere."""
+    """Return each network as one of the machines has it; raise KeyError if none does."""
     found = dict(described(cluster))
     return {network: found[network] for network in NETWORKS}
 
 
-def outside() -> Outside | None:
-    """Return a place beyond this machine that answers it, or refuses: its router, its resolver."""
-    hosts = [host for host in dict.fromkeys((*_routers(), *_resolvers())) if not _own(host)]
-    places = [(host, port) for host in hosts for port in OUTSIDE_PORTS]
-    with ThreadPoolExecutor(len(places) or 1) as pool:
-        answered = pool.map(lambda place: _answers(*place), places)
-        return next((place for place, yes in zip(places, answered, strict=True) if yes), None)
+def outside() -> Target | None:
+    """Return an address and port of the host's router or DNS resolver that accepts or refuses."""
+    hosts = [host for host in dict.fromkeys((*_routers(), *_resolvers())) if not _is_local(host)]
+    targets = [(host, port) for host in hosts for port in OUTSIDE_PORTS]
+    with ThreadPoolExecutor(len(targets) or 1) as pool:
+        answered = pool.map(lambda target: _answers(*target), targets)
+        return next((target for target, yes in zip(targets, answered, strict=True) if yes), None)
 
 
 def has_outside() -> bool:
-    """Tell whether this machine itself has a route to elsewhere."""
+    """Return whether this host has a default route."""
     return bool(list(_routers()))
 
 
@@ -110,8 +110,8 @@ def _resolvers() -> Iterator[str]:
     return (host for host in found if not host.startswith("127."))
 
 
-def _own(host: str) -> bool:
-    """Tell whether an address is this machine's: its own resolver, a route without a router."""
+def _is_local(host: str) -> bool:
+    """Return whether an address is this host's own (a local resolver, a route with no gateway)."""
     try:
         with socket.socket(type=socket.SOCK_DGRAM) as probe:
             probe.connect((host, REFUSED_PORT))  # sends nothing: the kernel only chooses a source
@@ -130,33 +130,33 @@ def _answers(host: str, port: int) -> bool:
     return True
 
 
-def reached(cluster: Cluster, names: Iterable[str], place: Outside) -> dict[str, str]:
-    """Return what a TCP connection to a place gave, from inside each container."""
+def reached(cluster: Cluster, names: Iterable[str], target: Target) -> dict[str, str]:
+    """Try a TCP connection from inside each container, and return the probe's output."""
 
     def attempt(name: str) -> str:
-        return engine.execute(cluster.topology.container(name), *_probe(place)).strip()
+        return engine.execute(cluster.topology.container(name), *_probe(target)).strip()
 
     names = tuple(names)
     with ThreadPoolExecutor(len(names)) as pool:
         return dict(zip(names, pool.map(attempt, names), strict=True))
 
 
-def _probe(place: Outside) -> tuple[str, ...]:
-    return ("bash", "-c", PROBE, "probe", place[0], str(place[1]))
+def _probe(target: Target) -> tuple[str, ...]:
+    return ("bash", "-c", PROBE, "probe", target[0], str(target[1]))
 
 
-def got_out(said: str) -> bool:
-    """Tell whether the probe's words mean anything but silence or no route.
+def got_out(output: str) -> bool:
+    """Return whether the probe's output shows anything other than a timeout or a missing route.
 
-    A refusal is an answer: the packet went out and another one came back.
+    A refused connection counts: a packet went out and another came back.
     """
-    return not (said.endswith(TIMED_OUT) or any(words in said for words in NOWHERE))
+    return not (output.endswith(TIMED_OUT) or any(words in output for words in NOWHERE))
 
 
 def unproven(rows: Iterable[Expected], networks: dict[str, Network]) -> Iterator[str]:
-    """Yield the containers that nothing but a trial would show to be closed in.
+    """Yield the containers on a network whose settings do not prove that it is isolated.
 
-    Not for the network that is meant to lead out: `filter_faults` tries everybody who is on it.
+    The outgoing network is skipped: `filter_faults` tests every container that is on it.
     """
     for row in rows:
         for network in sorted(row.networks - {OUTGOING}):
@@ -166,7 +166,7 @@ def unproven(rows: Iterable[Expected], networks: dict[str, Network]) -> Iterator
 
 
 def unfiltered(cluster: Cluster) -> Iterator[str]:
-    """Yield the Podman machines whose kernel lacks a rule that keeps the networks closed."""
+    """Yield the Podman machines that lack an nftables rule that isolates the bridges."""
     needed = {engine.where(one.name) for _, one in described(cluster) if one.needs_filter}
     for machine in sorted(needed, key=lambda one: one.name):
         image = keeper.image(cluster.name, machine) or ""
@@ -176,7 +176,7 @@ def unfiltered(cluster: Cluster) -> Iterator[str]:
 
 
 def networks(cluster: Cluster) -> Finding:
-    """Judge the networks by their flags and by who is on them."""
+    """Check the networks' settings and the containers that are attached to them."""
     found = inspected(cluster)
     known = {cluster.topology.container(row.name) for row in expected(cluster.topology)}
     known |= {
@@ -198,28 +198,28 @@ def networks(cluster: Cluster) -> Finding:
 
 
 def filter_faults(cluster: Cluster) -> Iterator[str]:
-    """Yield who is on the network that leads out, and may talk to more than the collector.
+    """Yield the containers of the outgoing network that can reach more than their own server.
 
-    Tried on this machine's own address there: with a filter a container does not even get that far.
+    The test connects to the host's own address on that network, which the filter must block.
     """
-    place = (str(cluster.topology.gateway_address(OUTGOING)), REFUSED_PORT)
+    target = (str(cluster.topology.gateway_address(OUTGOING)), REFUSED_PORT)
     names = [row.name for row in expected(cluster.topology) if OUTGOING in row.networks]
-    for name, said in reached(cluster, names, place).items():
-        if got_out(said):
-            yield f"{name} : {place[0]} répond ({said})"
+    for name, output in reached(cluster, names, target).items():
+        if got_out(output):
+            yield f"{name} : {target[0]} répond ({output})"
 
 
 def way_out(cluster: Cluster) -> Finding:
-    """Judge by a trial where something outside answers this machine, else by the flags."""
+    """Check egress with test connections if an outside host answers, or else by the settings."""
     topology = cluster.topology
     rows = [row for row in expected(topology) if row.networks - {OUTGOING}]
-    place = outside()
+    target = outside()
     if topology.several:
-        # Another machine, whose SSH the operator uses. No filter holds the load balancers there
-        # (docs/machines.md).
-        place = topology.machines[-1].address, SSH_PORT
+        # The target is another machine's SSH port, which the operator uses. The load balancers are
+        # skipped: they have no filter on several machines (docs/machines.md).
+        target = topology.machines[-1].address, SSH_PORT
         rows = [row for row in rows if kind_of(row.name) != "haproxy"]
-    if place is None:
+    if target is None:
         faults = [
             *unproven(rows, inspected(cluster)),
             *unfiltered(cluster),
@@ -229,12 +229,12 @@ def way_out(cluster: Cluster) -> Finding:
         good = f"aucun essai : la sortie de la machine est {why} ; réseaux fermés selon le moteur"
         names = [item.name for item in inspected(cluster).values()]
         return judged(faults, good, f"docker network inspect {' '.join(names)}")
-    where = f"{place[0]}:{place[1]}"
-    said = reached(cluster, (row.name for row in rows), place)
-    good = f"{where} répond à la machine, et à aucun des {len(said)} espaces réseau du cluster"
-    faults = [f"{n} : {where} répond ({s})" for n, s in said.items() if got_out(s)]
+    where = f"{target[0]}:{target[1]}"
+    output = reached(cluster, (row.name for row in rows), target)
+    good = f"{where} répond à la machine, et à aucun des {len(output)} espaces réseau du cluster"
+    faults = [f"{n} : {where} répond ({s})" for n, s in output.items() if got_out(s)]
     return judged(
         [*faults, *filter_faults(cluster)],
         good,
-        inside_command(cluster, rows[0].name, *_probe(place)),
+        inside_command(cluster, rows[0].name, *_probe(target)),
     )

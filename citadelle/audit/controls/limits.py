@@ -1,7 +1,7 @@
-"""What this cluster is known not to do (docs/securite.md), looked at like everything else.
+"""Controls on the cluster's known limitations (docs/securite.md).
 
-Each of these fails today and stands in config/audit/ecarts.yml with its reason; the day when it
-passes, the deviation is stale and the audit says so.
+Each fails in a default installation, and config/audit/ecarts.yml accepts it with a reason. When one
+starts to pass, the audit reports its deviation as stale, unless that depends on the site.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
-# Reads of keys beside a granted one, and a flood of slow handshakes (GHSA-xg4h-6gfc-h4m8,
-# GHSA-6vch-q96h-7gc3).
+# This version fixes reads of keys next to a granted one, and floods of slow handshakes
+# (GHSA-xg4h-6gfc-h4m8, GHSA-6vch-q96h-7gc3).
 ETCD_FIXED = (3, 5, 33)
 LOG = "/var/log/citadelle"
 
 
 def _collector(cluster: Cluster) -> Finding:
-    """The keeper of each log notes every ten seconds that all has arrived."""
+    """Check the marker that each log container touches every 10 s once the collector has it all."""
     argv = ("find", LOG, "-name", "sent", "-mmin", "-1")
 
     def faults(node: str) -> Iterator[str]:
@@ -62,7 +62,7 @@ def _watchdog(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.pg, faults), "chien de garde présent", command)
 
 
-def _strict(cluster: Cluster) -> Finding:
+def _synchronous_strict(cluster: Cluster) -> Finding:
     node = leader(cluster)
     strict = answer(cluster, node, "/config").get("synchronous_mode_strict")
     faults = [] if strict else ["sans réplica sain, le primaire acquitte seul"]
@@ -72,12 +72,12 @@ def _strict(cluster: Cluster) -> Finding:
 def _etcd_version(cluster: Cluster) -> Finding:
     wanted = ".".join(map(str, ETCD_FIXED))
     found = versions.said(cluster, "etcd")
-    faults = [f"{n} : {t} (attendu : {wanted})" for n, t in found.items() if _old(t)]
+    faults = [f"{n} : {t} (attendu : {wanted})" for n, t in found.items() if _is_vulnerable(t)]
     command = inside_command(cluster, cluster.etcd[0], "dpkg-query", "--show", "etcd-server")
     return judged(faults, f"etcd, au moins {wanted}", command)
 
 
-def _old(text: str) -> bool:
+def _is_vulnerable(text: str) -> bool:
     return versions.numbers(text) < ETCD_FIXED
 
 
@@ -115,13 +115,17 @@ def _revocation(cluster: Cluster) -> Finding:
 
 
 def _passphrases(cluster: Cluster) -> Finding:
-    bare = [plane for plane in PLANES if _opens((cluster.home.pki / plane / "ca.key").read_bytes())]
+    bare = [
+        plane
+        for plane in PLANES
+        if _is_unencrypted((cluster.home.pki / plane / "ca.key").read_bytes())
+    ]
     faults = [f"clés d'autorité sans phrase de passe : {', '.join(bare)}"] if bare else []
     folder = cluster.home.pki.relative_to(cluster.home.path)
     return judged(faults, "clés d'autorité chiffrées", f"head -1 {folder}/server/ca.key")
 
 
-def _opens(key: bytes) -> bool:
+def _is_unencrypted(key: bytes) -> bool:
     try:
         load_pem_private_key(key, password=None)
     except (TypeError, ValueError, UnsupportedAlgorithm):  # encrypted, or no key at all
@@ -129,19 +133,19 @@ def _opens(key: bytes) -> bool:
     return True
 
 
-def _names(cluster: Cluster) -> Finding:
-    """Two refused logins to each pooler: a name that does not exist, a password that is wrong.
+def _user_enumeration(cluster: Cluster) -> Finding:
+    """Compare each pooler's errors for an unknown user and for a wrong password.
 
-    The deviation accepts that they differ, nothing more: when either is let in, or does not
-    answer, there is nothing to compare.
+    The deviation only accepts that the two messages differ. If a login succeeds or gets no answer,
+    there is nothing to compare, and the control cannot be verified.
     """
 
     def faults(node: str) -> Iterator[str]:
         unknown = refused(cluster, node, user="audit-inconnu")
         wrong = wrong_password(cluster, node)
         if not unknown or WRONG_PASSWORD not in wrong:
-            said = f"nom inconnu : {unknown or 'entré'} ; mot de passe faux : {wrong or 'entré'}"
-            raise CitadelleError(f"{node} : pas deux refus à comparer ({said})")
+            reason = f"nom inconnu : {unknown or 'entré'} ; mot de passe faux : {wrong or 'entré'}"
+            raise CitadelleError(f"{node} : pas deux refus à comparer ({reason})")
         if unknown != wrong:
             yield f"nom inconnu : « {unknown} » ; mot de passe faux : « {wrong} »"
 
@@ -151,9 +155,9 @@ def _names(cluster: Cluster) -> Finding:
 
 def _channel_binding(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
-        said = refused(cluster, node, channel_binding="require")
-        if said:
-            yield said
+        reason = refused(cluster, node, channel_binding="require")
+        if reason:
+            yield reason
 
     command = login_command(cluster, "sslmode=require channel_binding=require")
     return judged(
@@ -169,8 +173,8 @@ CONTROLS = (
     Control("LI-09", "Aucun centre ne porte la majorité d'etcd", (), _majority),
     Control("LI-10", "Certificats révocables", (), _revocation),
     Control("LI-11", "Clés d'autorité protégées par phrase de passe", (), _passphrases),
-    Control("LI-12", "Un nom de compte ne se devine pas", (), _names),
+    Control("LI-12", "Un nom de compte ne se devine pas", (), _user_enumeration),
     Control("LI-13", "Mot de passe lié au canal TLS par PgBouncer", (), _channel_binding),
-    Control("LI-14", "Jamais d'acquittement sans réplica", (), _strict),
+    Control("LI-14", "Jamais d'acquittement sans réplica", (), _synchronous_strict),
     Control("LI-15", "Journaux envoyés hors de la machine", (), _collector),
 )

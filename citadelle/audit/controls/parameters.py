@@ -1,4 +1,4 @@
-"""PostgreSQL's effective settings, its files and its version, on every node."""
+"""Controls on each PostgreSQL node's effective settings, resource limits, files and version."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from citadelle.observe.operations import upgrade_state
 Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 KEYS = "/etc/citadelle/tls"
-# PostgreSQL's own default (RFC 7677 recommends no fewer).
+# This is PostgreSQL's default, and the minimum that RFC 7677 recommends.
 SCRAM_ITERATIONS = 4096
 
 TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3", "ssl_ciphers": client_tls.CIPHERS}
@@ -36,7 +36,7 @@ FILES = {
     "hba_file": "/etc/citadelle/pg_hba.conf",
     "ident_file": "/etc/citadelle/pg_ident.conf",
 }
-# No command, no library that somebody could have PostgreSQL run.
+# These settings make PostgreSQL run a command or load a library, so each must have this value.
 COMMANDS = {
     "archive_library": "",
     "archive_cleanup_command": "",
@@ -49,7 +49,7 @@ COMMANDS = {
     "dynamic_library_path": "$libdir",
 }
 CONNECTIONS = {"log_connections": "on", "log_disconnections": "on"}
-# One JSON object a line, with who, from where, when, and which code wrote it.
+# The log has one JSON object per line, with the user, the client, the time and the source file.
 LINES = {
     "logging_collector": "on",
     "log_destination": "jsonlog",
@@ -65,7 +65,7 @@ QUIET = {
     "log_hostname": "off",
     "log_timezone": "UTC",
 }
-# What writes statements or their values to the log, and the value that does not.
+# These settings write statements or their parameters to the log; these values turn that off.
 TEXTS = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
 DURABILITY = {
     "fsync": "on",
@@ -75,7 +75,7 @@ DURABILITY = {
     "zero_damaged_pages": "off",
     "ignore_checksum_failure": "off",
 }
-# Orders whose text may hold a secret; each node has statistics of its own.
+# This finds statements whose text may hold a secret. Each node has its own statistics.
 REMEMBERED = """
 SELECT DISTINCT upper(substring(query, '(?i)(?:create|alter)\\s+(?:role|user|subscription)'))
 FROM public.pg_stat_statements
@@ -83,7 +83,7 @@ WHERE query ~* '^\\s*(create|alter)\\s+(role|user|subscription)';
 """
 
 
-def _set(wanted: Mapping[str, str]) -> Check:
+def _expect(wanted: Mapping[str, str]) -> Check:
     """Return a check that every node runs with these values."""
 
     def check(cluster: Cluster) -> Finding:
@@ -101,21 +101,21 @@ def _set(wanted: Mapping[str, str]) -> Check:
 
 def _tls(cluster: Cluster) -> Finding:
     minimum = f"TLSv{cluster.settings.client_tls_min}"
-    return _set(TLS | {"ssl_min_protocol_version": minimum})(cluster)
+    return _expect(TLS | {"ssl_min_protocol_version": minimum})(cluster)
 
 
 def _commands(cluster: Cluster) -> Finding:
-    """PG_EXTENSIONS may name packages that are loaded at the start."""
+    """Check the commands and libraries, allowing those that PG_EXTENSIONS preloads."""
     libraries = ",".join((COMMANDS["shared_preload_libraries"], *cluster.settings.preloaded))
-    return _set(COMMANDS | {"shared_preload_libraries": libraries})(cluster)
+    return _expect(COMMANDS | {"shared_preload_libraries": libraries})(cluster)
 
 
-def _quiet(cluster: Cluster) -> Finding:
-    """Statements reach the log only where PG_SETTINGS says so, and the report then does too."""
+def _statement_logging(cluster: Cluster) -> Finding:
+    """Check that statements are logged only if PG_SETTINGS asks, and report that choice."""
     chosen = dict(cluster.settings.pg_settings)
-    found = _set(QUIET | {n: v for n, v in TEXTS.items() if n not in chosen})(cluster)
-    if told := [f"{n} = {chosen[n]}" for n, v in TEXTS.items() if chosen.get(n, v) != v]:
-        choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(told)}"
+    found = _expect(QUIET | {n: v for n, v in TEXTS.items() if n not in chosen})(cluster)
+    if enabled := [f"{n} = {chosen[n]}" for n, v in TEXTS.items() if chosen.get(n, v) != v]:
+        choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(enabled)}"
         return dataclasses.replace(found, seen=f"{choice}\n{found.seen}")
     return found
 
@@ -167,7 +167,7 @@ def _listening(cluster: Cluster) -> Finding:
     return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
 
 
-def _pinned(cluster: Cluster) -> Finding:
+def _no_alter_system(cluster: Cluster) -> Finding:
     query = (
         "SELECT coalesce(name, '?') || ' ' || coalesce(error, 'fixé par ALTER SYSTEM') "
         "FROM pg_file_settings WHERE error IS NOT NULL OR sourcefile LIKE '%auto.conf';"
@@ -187,7 +187,7 @@ def _timeouts(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         found = parameters(cluster, node)
-        # Seconds; PostgreSQL's default of one minute lets unproven connections pile up.
+        # In seconds. The default of one minute lets unauthenticated connections pile up.
         if int(found["authentication_timeout"]) > 10:  # noqa: PLR2004  # config/patroni
             yield f"authentication_timeout = {found['authentication_timeout']} s"
         if found["wal_receiver_timeout"] == "0":
@@ -216,8 +216,8 @@ def _statements(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         if parameters(cluster, node).get(name) != "off":
             yield f"{name} n'est pas « off »"
-        for order in sql(cluster, node, REMEMBERED):
-            yield f"texte d'un {order} (SELECT pg_stat_statements_reset() l'oublie)"
+        for statement in sql(cluster, node, REMEMBERED):
+            yield f"texte d'un {statement} (SELECT pg_stat_statements_reset() l'oublie)"
 
     good = "la supervision n'y lit ni mot de passe ni empreinte"
     command = sql_command(cluster, cluster.pg[0], " ".join(REMEMBERED.split()))
@@ -230,7 +230,7 @@ def _data_directory(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         found = inside(cluster, node, *argv).strip()
-        # Its group: the agent of the backups, that nothing else is in.
+        # The group may read: its only other member is the backup agent.
         if found != f"750 {UID[Role.PG]}":
             yield f"{path} : mode et compte {found} (attendu : 750 {UID[Role.PG]})"
 
@@ -240,37 +240,40 @@ def _data_directory(cluster: Cluster) -> Finding:
 
 CONTROLS = (
     Control("PG-10", "TLS actif, à la version de .env", (CIS + "6.8", CIS + "6.9"), _tls),
-    Control("PG-11", "Clés, pg_hba et pg_ident hors des données", (), _set(FILES)),
+    Control("PG-11", "Clés, pg_hba et pg_ident hors des données", (), _expect(FILES)),
     Control(
         "PG-12", "Clés illisibles aux autres comptes", ("Manuel PostgreSQL 17, 18.9",), _key_files
     ),
     Control("PG-13", "Mots de passe en SCRAM", ("Manuel PostgreSQL 17, 20.5",), _scram),
     Control("PG-14", "Écoute bornée au pod, socket privée", (CIS + "5.2",), _listening),
-    Control("PG-15", "Configuration non modifiable par SQL", (), _pinned),
+    Control("PG-15", "Configuration non modifiable par SQL", (), _no_alter_system),
     Control("PG-16", "Aucune commande ni bibliothèque imposée", (), _commands),
     Control(
         "PG-17",
         "Connexions et déconnexions tracées",
         (CIS + "3.1.20", CIS + "3.1.21"),
-        _set(CONNECTIONS),
+        _expect(CONNECTIONS),
     ),
     Control(
-        "PG-18", "Le journal dit qui, d'où, quand", (CIS + "3.1.3", CIS + "3.1.24"), _set(LINES)
+        "PG-18", "Le journal dit qui, d'où, quand", (CIS + "3.1.3", CIS + "3.1.24"), _expect(LINES)
     ),
     Control(
         "PG-20",
         "Réplication tracée",
         (CIS + "7.2",),
-        _set({"log_replication_commands": "on"}),
+        _expect({"log_replication_commands": "on"}),
     ),
     Control(
         "PG-21",
         "Ni secret ni superflu dans le journal, heure UTC",
         tuple(CIS + f"3.1.{item}" for item in (16, 17, 18, 23, 26)),
-        _quiet,
+        _statement_logging,
     ),
     Control(
-        "PG-22", "Rien n'affaiblit la durabilité", ("Manuel PostgreSQL 17, 28",), _set(DURABILITY)
+        "PG-22",
+        "Rien n'affaiblit la durabilité",
+        ("Manuel PostgreSQL 17, 28",),
+        _expect(DURABILITY),
     ),
     Control("PG-23", "Délais d'authentification et de réplication", (), _timeouts),
     Control("PG-24", "Version corrigée de PostgreSQL", (CIS + "1.5",), _version),

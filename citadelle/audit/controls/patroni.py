@@ -1,4 +1,4 @@
-"""Patroni: its API's guard, and the configuration that it shares through etcd."""
+"""Controls on Patroni: access to its REST API, and the configuration that it shares in etcd."""
 
 from __future__ import annotations
 
@@ -17,10 +17,11 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 
-# Authentication of every call to etcd (Patroni, release notes of 4.1.1).
+# This version authenticates every call to etcd (Patroni, release notes of 4.1.1).
 FIXED = (4, 1, 1)
 PYTHON = "/opt/patroni/bin/python"
-# Asks Patroni itself, behind the guard, without a certificate; says the alert.
+# This script connects to Patroni behind the gateway, without a certificate, and prints the TLS
+# alert.
 LOOPBACK = """
 import socket, ssl
 tls = ssl.create_default_context(cafile='/etc/citadelle/tls/ca-rest.crt')
@@ -34,8 +35,8 @@ except ssl.SSLError as error:
 except TimeoutError:
     print('accepté')
 """
-# What Patroni's way to etcd makes of such keys, inside the pod: nothing is written to etcd.
-# « audit » stands for a command and for an address.
+# This script, run in the pod, gives hostile keys to Patroni's etcd client and prints what it kept.
+# It writes nothing to etcd. The word "audit" stands for an injected command or address.
 HOSTILE = """
 import json, logging
 from patroni.config import Config
@@ -56,7 +57,7 @@ print(found if 'audit' in str(found) else '')
 
 
 def curl(cluster: Cluster, node: str, path: str, *options: str, shown: str = "operator") -> str:
-    """Return how an auditor asks the API of one pod."""
+    """Return the curl command with which an auditor calls one pod's REST API."""
     address, port = (
         cluster.topology.inside(node, "pg"),
         cluster.settings.patroni_rest_port,
@@ -76,13 +77,13 @@ def _version(cluster: Cluster) -> Finding:
     return judged(faults, good, curl(cluster, cluster.pg[0], "/patroni"))
 
 
-def _loopback(cluster: Cluster) -> Finding:
+def _requires_certificate(cluster: Cluster) -> Finding:
     script = LOOPBACK.format(port=cluster.settings.patroni_rest_port).encode()
 
     def faults(node: str) -> Iterator[str]:
-        said = engine.execute(cluster.topology.container(node), PYTHON, "-", stdin=script).strip()
-        if "CERTIFICATE_REQUIRED" not in said:
-            yield f"sans certificat : {said or 'aucune alerte'}"
+        output = engine.execute(cluster.topology.container(node), PYTHON, "-", stdin=script).strip()
+        if "CERTIFICATE_REQUIRED" not in output:
+            yield f"sans certificat : {output or 'aucune alerte'}"
 
     good = "alerte TLS certificate_required, même derrière la passerelle"
     url = f"https://127.0.0.1:{cluster.settings.patroni_rest_port}/"
@@ -94,7 +95,7 @@ def _change_needs_password(cluster: Cluster) -> Finding:
     api = Patroni(cluster)
 
     def faults(node: str) -> Iterator[str]:
-        # An empty change: harmless even if it were taken.
+        # The change is empty, so it would be harmless even if it were accepted.
         code = api.request(node, "PATCH", "/config", body={}).status_code
         if code != httpx.codes.UNAUTHORIZED:
             yield f"PATCH /config sans mot de passe : {code}"
@@ -123,9 +124,9 @@ def _balancers_read_health_only(cluster: Cluster) -> Finding:
 
 
 def _shared_configuration(cluster: Cluster) -> Finding:
-    # Not by the API: a pod shows only what it believes of it.
-    found = dict(_leaves(dcs.value(cluster, "config")))
-    wanted = dict(_leaves(yaml.safe_load(render.dynamic_configuration(cluster.topology))))
+    # Read etcd directly: the REST API only shows the part that a pod has accepted.
+    found = dict(_flattened(dcs.value(cluster, "config")))
+    wanted = dict(_flattened(yaml.safe_load(render.dynamic_configuration(cluster.topology))))
     faults = [
         f"{name} = {found.get(name, 'absent')} (attendu : {wanted.get(name, 'absent')})"
         for name in sorted({*found, *wanted})
@@ -136,29 +137,29 @@ def _shared_configuration(cluster: Cluster) -> Finding:
     return judged(faults, good, f'invoke etcdctl --arguments "get {key}"')
 
 
-def _suspicious(cluster: Cluster) -> Finding:
+def _ignores_hostile_keys(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         container = cluster.topology.container(node)
-        if said := engine.execute(container, PYTHON, "-", stdin=HOSTILE.encode()).strip():
-            yield f"retient d'etcd : {said}"
+        if output := engine.execute(container, PYTHON, "-", stdin=HOSTILE.encode()).strip():
+            yield f"retient d'etcd : {output}"
 
     good = "ni commande ni adresse retenue d'une configuration et d'un membre hostiles"
     return judged(everywhere(cluster.pg, faults), good, "nox -s patroni -- -k hostile")
 
 
-def _leaves(value: Mapping[str, Any], above: str = "") -> Iterator[tuple[str, object]]:
+def _flattened(value: Mapping[str, Any], above: str = "") -> Iterator[tuple[str, object]]:
     for name, inner in value.items():
         if isinstance(inner, Mapping):
-            yield from _leaves(inner, f"{above}{name}.")
+            yield from _flattened(inner, f"{above}{name}.")
         else:
             yield f"{above}{name}", inner
 
 
 CONTROLS = (
     Control("PA-01", "Version corrigée de Patroni", (), _version),
-    Control("PA-02", "Patroni exige un certificat pour toute requête", (), _loopback),
+    Control("PA-02", "Patroni exige un certificat pour toute requête", (), _requires_certificate),
     Control("PA-03", "Modifier exige en plus le mot de passe", (), _change_needs_password),
     Control("PA-04", "Un HAProxy ne lit que la santé", (), _balancers_read_health_only),
     Control("PA-05", "La configuration partagée est celle du dépôt", (), _shared_configuration),
-    Control("PA-06", "Ni commande ni adresse ne vient d'etcd", (), _suspicious),
+    Control("PA-06", "Ni commande ni adresse ne vient d'etcd", (), _ignores_hostile_keys),
 )

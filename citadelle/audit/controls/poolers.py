@@ -1,4 +1,4 @@
-"""PgBouncer: its effective settings, and who is refused for real."""
+"""Controls on PgBouncer: its effective settings, and real logins that it must refuse."""
 
 from __future__ import annotations
 
@@ -30,28 +30,30 @@ SERVERS = {
     "server_tls_ca_file": f"{KEYS}/ca-server.crt",
     "server_tls_cert_file": f"{KEYS}/pg-client.crt",
 }
-# What PgBouncer says to a password that SCRAM does not prove. Any other words mean that nobody
-# looked at it: a line « trust » of pgbouncer_hba.conf, which SHOW CONFIG does not show.
+# This is PgBouncer's error for a wrong SCRAM password. Any other answer means that the password was
+# not checked, as with a `trust` rule in pgbouncer_hba.conf, which SHOW CONFIG does not show.
 WRONG_PASSWORD = "SASL authentication failed"  # noqa: S105  # no secret
-# Named in full, where no application creates: a client's search_path cannot divert it.
+# The function is schema-qualified, in a database where no application creates objects, so a
+# client's search_path cannot hijack it.
 LOOKUP = {
     "auth_dbname": "postgres",
     "auth_query": "SELECT usename, passwd FROM citadelle.pgbouncer_lookup($1)",
 }
-# With any other query, `SET`, a lock or a temporary table waits for the next client.
+# With any other reset query, a `SET`, a lock or a temporary table would reach the next client.
 FORGETS = {"server_reset_query": "DISCARD ALL"}
-# That is for session pools. The others ask PostgreSQL, and PgBouncer ignores a refusal.
+# That query only serves session pools. Transaction pools ask PostgreSQL to reset the session, and
+# PgBouncer ignores it if PostgreSQL refuses.
 DATABASES = "/etc/citadelle/databases.ini"
 ASKS_RESET = "SET citadelle.transaction_pool = on"
-# No row where the library is too old: pg_settings hides the settings that nothing defines.
+# This returns no row if the library is too old: pg_settings hides settings that nothing defines.
 RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
-# The audit itself may keep a small machine too busy for one.
+# The login is retried, because the audit itself may overload a small machine.
 LOGINS = 6
 TRACES = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
 
 
 def _console(cluster: Cluster) -> tuple[str, ...]:
-    """Return the order that asks the private socket, open to the process's account alone."""
+    """Return the psql command for SHOW CONFIG on the socket that only PgBouncer's user can open."""
     port = cluster.settings.pgbouncer_port
     options = ("--no-password", "--no-psqlrc", "--quiet", "--tuples-only", "--no-align")
     place = ("--host=/run/pgbouncer", f"--port={port}", "--username=pgbouncer")
@@ -60,7 +62,7 @@ def _console(cluster: Cluster) -> tuple[str, ...]:
 
 @once
 def configuration(cluster: Cluster, node: str) -> Mapping[str, str]:
-    """Return what the running pooler goes by."""
+    """Return the effective settings of a running pooler."""
     rows = inside(cluster, node, *_console(cluster)).splitlines()
     return dict(row.split("|")[:2] for row in rows if "|" in row)
 
@@ -69,12 +71,12 @@ def _command(cluster: Cluster) -> str:
     return inside_command(cluster, cluster.pgbouncer[0], *_console(cluster))
 
 
-def _set(expected: Mapping[str, str]) -> Check:
+def _expect(expected: Mapping[str, str]) -> Check:
     """Return a check that every pooler runs with these values."""
 
     def check(cluster: Cluster) -> Finding:
         faults = everywhere(cluster.pgbouncer, lambda node: _differences(cluster, node, expected))
-        return judged(faults, _shown(expected), _command(cluster))
+        return judged(faults, _formatted(expected), _command(cluster))
 
     return check
 
@@ -83,7 +85,7 @@ def _clients(cluster: Cluster) -> Finding:
     s = cluster.settings
     suites = {"client_tls_ciphers": client_tls.CIPHERS} if client_tls.is_lowered(s) else {}
     protocols = {"client_tls_protocols": client_tls.pooler_protocols(s)}
-    return _set(CLIENTS | protocols | suites)(cluster)
+    return _expect(CLIENTS | protocols | suites)(cluster)
 
 
 def _differences(cluster: Cluster, node: str, expected: Mapping[str, str]) -> Iterator[str]:
@@ -93,20 +95,20 @@ def _differences(cluster: Cluster, node: str, expected: Mapping[str, str]) -> It
             yield f"{name} = « {found.get(name, 'absent')} » (attendu : « {value} »)"
 
 
-def _shown(expected: Mapping[str, str]) -> str:
+def _formatted(expected: Mapping[str, str]) -> str:
     return ", ".join(f"{name} = « {value} »" for name, value in expected.items())
 
 
-def _proofs(cluster: Cluster) -> Finding:
+def _authentication(cluster: Cluster) -> Finding:
     expected = _accounts(cluster)
 
     def faults(node: str) -> Iterator[str]:
         yield from _differences(cluster, node, expected)
-        said = wrong_password(cluster, node)
-        if WRONG_PASSWORD not in said:
-            yield f"mot de passe faux : {said or 'entré'}"
+        reply = wrong_password(cluster, node)
+        if WRONG_PASSWORD not in reply:
+            yield f"mot de passe faux : {reply or 'entré'}"
 
-    good = f"{_shown(expected)} ; mot de passe faux : « {WRONG_PASSWORD} »"
+    good = f"{_formatted(expected)} ; mot de passe faux : « {WRONG_PASSWORD} »"
     return judged(everywhere(cluster.pgbouncer, faults), good, _command(cluster))
 
 
@@ -124,7 +126,7 @@ def _accounts(cluster: Cluster) -> Mapping[str, str]:
 
 
 def refused(cluster: Cluster, node: str, **changes: str) -> str:
-    """Return PgBouncer's reason for refusing a login, empty when it lets in."""
+    """Return PgBouncer's reason for refusing a login, or an empty string if it succeeds."""
     point = cluster.topology.endpoint("pooled", node)
     common = connect.parameters(cluster, "pooled")
     here = {"host": point.host, "port": str(point.port)}
@@ -136,12 +138,12 @@ def refused(cluster: Cluster, node: str, **changes: str) -> str:
 
 
 def wrong_password(cluster: Cluster, node: str) -> str:
-    """Return PgBouncer's answer to the application with a password that is not its own."""
+    """Return PgBouncer's answer to a login as the application with a wrong password."""
     return refused(cluster, node, password="audit-mot-de-passe-faux")  # noqa: S106  # no secret
 
 
 def login_command(cluster: Cluster, words: str) -> str:
-    """Return how an auditor tries the same; psql asks for the password."""
+    """Return the psql command with which an auditor tries a login; psql asks for the password."""
     point = cluster.topology.endpoint("pooled", cluster.pgbouncer[0])
     database = cluster.settings.app_database
     return f'psql "host={point.host} port={point.port} dbname={database} {words}"'
@@ -152,20 +154,20 @@ def _superuser(cluster: Cluster) -> Finding:
     secret = s.postgres_password.reveal()
 
     def faults(node: str) -> Iterator[str]:
-        said = refused(cluster, node, user=s.postgres_user, password=secret)
-        if not re.search("no such user|login rejected", said):
-            yield f"{s.postgres_user}, bon mot de passe : {said or 'entré'}"
+        reply = refused(cluster, node, user=s.postgres_user, password=secret)
+        if not re.search("no such user|login rejected", reply):
+            yield f"{s.postgres_user}, bon mot de passe : {reply or 'entré'}"
 
     good = f"{s.postgres_user} avec son bon mot de passe : refusé"
     command = login_command(cluster, f"user={s.postgres_user} sslmode=require")
     return judged(everywhere(cluster.pgbouncer, faults), good, command)
 
 
-def _clear(cluster: Cluster) -> Finding:
+def _rejects_cleartext(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
-        said = refused(cluster, node, sslmode="disable")
-        if "SSL required" not in said:
-            yield f"sans TLS : {said or 'entré'}"
+        reply = refused(cluster, node, sslmode="disable")
+        if "SSL required" not in reply:
+            yield f"sans TLS : {reply or 'entré'}"
 
     command = login_command(cluster, "sslmode=disable")
     return judged(everywhere(cluster.pgbouncer, faults), "sans TLS : « SSL required »", command)
@@ -178,7 +180,7 @@ def databases(cluster: Cluster, node: str) -> list[str]:
 
 
 def resets(cluster: Cluster, node: str) -> str:
-    """Return ``on`` if PostgreSQL resets the connection that this pooler lends the application."""
+    """Return ``on`` if PostgreSQL resets the server connections of the application's pool."""
     point = cluster.topology.endpoint("pooled", node)
     here = {"host": point.host, "port": str(point.port)}
     for _ in range(LOGINS):
@@ -192,23 +194,23 @@ def resets(cluster: Cluster, node: str) -> str:
     raise CitadelleError(f"{node} : l'application n'entre pas ({reason})")
 
 
-def _forgets(cluster: Cluster) -> Finding:
+def _resets_sessions(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         yield from _differences(cluster, node, FORGETS)
         for line in databases(cluster, node):
             exempt = {"pool_mode=session", "dbname=postgres"} & {*line.split()}
             if not exempt and ASKS_RESET not in line:
                 yield f"base {line.partition(' = ')[0]} : {ASKS_RESET} manque"
-        if (said := resets(cluster, node)) != "on":
-            yield f"citadelle.transaction_pool = « {said} » (attendu : « on »)"
+        if (reply := resets(cluster, node)) != "on":
+            yield f"citadelle.transaction_pool = « {reply} » (attendu : « on »)"
 
-    good = f"{_shown(FORGETS)} ; en mode transaction, citadelle.transaction_pool = « on »"
+    good = f"{_formatted(FORGETS)} ; en mode transaction, citadelle.transaction_pool = « on »"
     login = login_command(cluster, f"user={cluster.settings.app_user} sslmode=require")
     return judged(everywhere(cluster.pgbouncer, faults), good, f'{login} -c "{RESETS}"')
 
 
 def _version(cluster: Cluster) -> Finding:
-    """The index that it comes from is not dated: only its version shows an old state replayed."""
+    """Check the version: the package index is undated, so nothing else reveals a rollback."""
     found = versions.said(cluster, "PgBouncer")
     least = versions.numbers(PGBOUNCER_MINIMUM)
     faults = [f"{node} : {text}" for node, text in found.items() if versions.numbers(text) < least]
@@ -218,12 +220,12 @@ def _version(cluster: Cluster) -> Finding:
 
 CONTROLS = (
     Control("PB-01", "Clients en TLS, à la version de .env", (), _clients),
-    Control("PB-02", "PostgreSQL vérifié de bout en bout", (), _set(SERVERS)),
-    Control("PB-03", "Preuves et comptes exacts", (), _proofs),
+    Control("PB-02", "PostgreSQL vérifié de bout en bout", (), _expect(SERVERS)),
+    Control("PB-03", "Preuves et comptes exacts", (), _authentication),
     Control("PB-04", "Le superutilisateur n'entre pas", (), _superuser),
-    Control("PB-05", "Rien en clair", (), _clear),
-    Control("PB-06", "La recherche des empreintes ne se détourne pas", (), _set(LOOKUP)),
-    Control("PB-07", "Connexions et erreurs tracées", (), _set(TRACES)),
+    Control("PB-05", "Rien en clair", (), _rejects_cleartext),
+    Control("PB-06", "La recherche des empreintes ne se détourne pas", (), _expect(LOOKUP)),
+    Control("PB-07", "Connexions et erreurs tracées", (), _expect(TRACES)),
     Control("PB-08", "Version corrigée de PgBouncer", (), _version),
-    Control("PB-09", "Rien ne reste d'un client au suivant", (), _forgets),
+    Control("PB-09", "Rien ne reste d'un client au suivant", (), _resets_sessions),
 )

@@ -1,4 +1,4 @@
-"""The cluster's TCP doors, knocked on for real: TLS versions, certificates, clear text."""
+"""Connect to the cluster's listeners to test TLS versions, certificates and cleartext requests."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Place
 from citadelle.model.topology import Topology
 from citadelle.pki import trust_file
 
-# A refusal comes in milliseconds.
+# A refusal takes milliseconds, so this timeout is ample.
 ANSWER_SECONDS = 4.0
-# A TLS alert comes in milliseconds; silence for this long means that the certificate was taken.
+# A TLS alert takes milliseconds; silence for this long means that the certificate was accepted.
 SILENCE_SECONDS = 2.0
-# PostgreSQL manual, 53.7 (message formats): version 3.0.
+# This is protocol version 3.0 (PostgreSQL manual, 53.7, message formats).
 PROTOCOL = 196608
 HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: audit\r\nConnection: close\r\n\r\n"
 TCP_LISTEN = "0A"  # linux/net/tcp_states.h
 ENGINE_RESOLVER = "127.0.0.11"  # Docker's own, in every network namespace
 OPERATOR = "operator"
 
-# A certificate of the inventory, by its plane and its name.
+# A client certificate is identified by its plane and its name.
 Shown = tuple[str, str]
 
 
 @dataclass(frozen=True)
 class Entrance:
-    """One address of one door."""
+    """One address of one listener."""
 
     listener: Listener
     place: Place
@@ -46,7 +46,7 @@ class Entrance:
 
 
 def entrances(topology: Topology) -> tuple[Entrance, ...]:
-    """Return every address of every door that answers the operator's machine."""
+    """Return every endpoint of the listeners that the operator's machine may reach."""
     found = (listener for listener in LISTENERS if listener.sources is None)
     return tuple(
         Entrance(listener, place) for listener in found for place in listener.places(topology)
@@ -54,12 +54,12 @@ def entrances(topology: Topology) -> tuple[Entrance, ...]:
 
 
 def mutual(topology: Topology) -> tuple[Entrance, ...]:
-    """Return the addresses of the doors that want a client certificate."""
+    """Return the endpoints that require a client certificate."""
     return tuple(e for e in entrances(topology) if e.listener.demand is Demand.REQUIRED)
 
 
 def own(topology: Topology, listener: Listener) -> Shown | None:
-    """Return a certificate that a door serves, the operator's if it is one; None: it asks none."""
+    """Return a client certificate that a listener accepts, preferably the operator's, or None."""
     served = listener.served(topology)
     if listener.client_plane is None or not served:
         return None
@@ -67,7 +67,7 @@ def own(topology: Topology, listener: Listener) -> Shown | None:
 
 
 def context(cluster: Cluster, listener: Listener, shown: Shown | None) -> ssl.SSLContext:
-    """Return a TLS 1.3 context that trusts a door's authority and shows any certificate."""
+    """Return a TLS 1.3 context that trusts a listener's CA and presents the given certificate."""
     tls = https.context(cluster.home, listener.server_plane, None)
     if shown:
         stem = cluster.home.pki.joinpath(*shown)
@@ -76,15 +76,15 @@ def context(cluster: Cluster, listener: Listener, shown: Shown | None) -> ssl.SS
 
 
 @contextlib.contextmanager
-def session(entrance: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
-    """Open TLS at a door, after PostgreSQL's negotiation where it has one.
+def session(endpoint: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
+    """Open a TLS connection, after an SSLRequest if the listener speaks PostgreSQL's protocol.
 
     Raises:
-        OSError: when the door refuses; ssl.SSLError (its alert) is one.
+        OSError: when the listener refuses; a TLS alert is an ssl.SSLError, which is a subclass.
     """
-    place = entrance.place
+    place = endpoint.place
     with https.connection(place.host, place.port, ANSWER_SECONDS) as raw:
-        if entrance.listener.protocol is Protocol.POSTGRES:
+        if endpoint.listener.protocol is Protocol.POSTGRES:
             raw.sendall(SSL_REQUEST)
             if raw.recv(1) != SSL_ACCEPTED:
                 raise ConnectionError("TLS refusé à la négociation de PostgreSQL")
@@ -92,14 +92,15 @@ def session(entrance: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
             yield found
 
 
-def refusal(entrance: Entrance, tls: ssl.SSLContext) -> str:
-    """Return the alert by which a door refuses; empty when it takes what it is shown.
+def refusal(endpoint: Entrance, tls: ssl.SSLContext) -> str:
+    """Return the TLS alert with which an endpoint refuses, or an empty string if it accepts.
 
-    A client's certificate is judged after the client's handshake is over (RFC 8446, 4.4.2): only
-    reading shows it. Nothing is sent, because bytes under way would turn the alert into a reset.
+    The server checks a client certificate after the client has finished its handshake (RFC 8446,
+    4.4.2), so only a read reveals the alert. Nothing is sent, because bytes in flight would turn
+    the alert into a TCP reset.
     """
     try:
-        with session(entrance, tls) as found:
+        with session(endpoint, tls) as found:
             found.settimeout(SILENCE_SECONDS)
             with contextlib.suppress(TimeoutError):
                 found.recv(1)
@@ -109,7 +110,7 @@ def refusal(entrance: Entrance, tls: ssl.SSLContext) -> str:
 
 
 def answer_in_clear(host: str, port: int, payload: bytes) -> bytes:
-    """Return what a door answers to bytes in clear; empty when it hangs up."""
+    """Return a listener's answer to a cleartext request, or empty bytes if it hangs up."""
     with (
         https.connection(host, port, ANSWER_SECONDS) as raw,
         contextlib.suppress(ConnectionError),
@@ -120,14 +121,14 @@ def answer_in_clear(host: str, port: int, payload: bytes) -> bytes:
 
 
 def startup(user: str, database: str) -> bytes:
-    """Return a StartupMessage in clear: the first packet of a client without TLS."""
+    """Return a cleartext StartupMessage, the first packet of a client without TLS."""
     words = f"user\0{user}\0database\0{database}\0\0".encode()
     return struct.pack("!II", 8 + len(words), PROTOCOL) + words
 
 
-def tls_command(cluster: Cluster, entrance: Entrance, option: str, shown: Shown | None) -> str:
-    """Return how an auditor does the same handshake."""
-    listener, place = entrance.listener, entrance.place
+def tls_command(cluster: Cluster, endpoint: Entrance, option: str, shown: Shown | None) -> str:
+    """Return the openssl command with which an auditor repeats a handshake."""
+    listener, place = endpoint.listener, endpoint.place
     pki = cluster.home.pki.relative_to(cluster.home.path)
     words = [f"openssl s_client -connect {place.host}:{place.port} -servername {place.node}"]
     words += ["-starttls postgres"] if listener.protocol is Protocol.POSTGRES else []
@@ -142,7 +143,7 @@ def tls_command(cluster: Cluster, entrance: Entrance, option: str, shown: Shown 
 
 @once
 def listeners(cluster: Cluster, name: str) -> frozenset[tuple[str, int]]:
-    """Return the TCP addresses that something listens on in a container's network."""
+    """Return the listening TCP addresses and ports in a container's network namespace."""
     # A kernel without IPv6 has no second table; one that is there and cannot be read is an error.
     tables = "cat /proc/net/tcp; if [ -e /proc/net/tcp6 ]; then cat /proc/net/tcp6; fi"
     rows = [row.split() for row in inside(cluster, name, "sh", "-e", "-c", tables).splitlines()]
@@ -151,7 +152,7 @@ def listeners(cluster: Cluster, name: str) -> frozenset[tuple[str, int]]:
 
 
 def place(text: str) -> tuple[str, int]:
-    """Return the address and the port that /proc/net/tcp writes in hexadecimal."""
+    """Decode a hexadecimal address and port of /proc/net/tcp."""
     address, _, port = text.partition(":")
     if len(address) != 8:  # noqa: PLR2004  # hexadecimal digits of an IPv4 address
         return "IPv6", int(port, 16)

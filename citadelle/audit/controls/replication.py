@@ -1,4 +1,4 @@
-"""Replication: synchronous, encrypted and proven on both sides."""
+"""Controls on replication: it must be synchronous, encrypted and mutually authenticated."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ SYNCHRONOUS = """
 SELECT application_name FROM pg_stat_replication
 WHERE sync_state IN ('sync', 'quorum') AND state = 'streaming';
 """
-# What a replica says to the primary; the password is not in it, but in a file in memory.
+# A replica's connection string holds no password, which is in a file on a tmpfs.
 RECEIVER = "SELECT conninfo FROM pg_stat_wal_receiver;"
-# Not the consumers of logical slots: they are clients of a database.
+# This leaves out the consumers of logical slots, which are clients of a database.
 SENDERS = """
 SELECT concat_ws('|', r.application_name, s.ssl, coalesce(s.version, ''), coalesce(s.client_dn, ''))
 FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid)
@@ -46,7 +46,7 @@ def _receivers(cluster: Cluster) -> Finding:
         rows = [row for row in sql(cluster, node, RECEIVER) if row]
         if not rows:
             yield "ne reçoit rien"
-        for words in map(_words, rows):
+        for words in map(_parse_conninfo, rows):
             for name, value in wanted.items():
                 if words.get(name) != value:
                     yield f"{name} = {words.get(name, 'absent')} (attendu : {value})"
@@ -55,7 +55,7 @@ def _receivers(cluster: Cluster) -> Finding:
     return judged(everywhere(replicas, faults), good, sql_command(cluster, replicas[0], RECEIVER))
 
 
-def _words(conninfo: str) -> dict[str, str]:
+def _parse_conninfo(conninfo: str) -> dict[str, str]:
     pairs = (word.partition("=") for word in conninfo.split(" "))
     return {name: value for name, _, value in pairs}
 

@@ -1,4 +1,4 @@
-"""Outside servers given by name: where each filter leads now, and who may ask the DNS."""
+"""Check the packet filters of the containers that reach an external server by its DNS name."""
 
 from __future__ import annotations
 
@@ -11,20 +11,18 @@ from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
 
-TABLE = ("nft", "list", "table", "inet", "citadelle_noms")
-# By another account than the resolver's; the filter refuses it at once.
-ASK = dns.LOOKUP
+LIST_DNS_TABLE = ("nft", "list", "table", "inet", "citadelle_noms")
 
 
 def followed(cluster: Cluster) -> Finding:
-    """Judge the addresses that each name has in the kernel, then try the DNS as a service would."""
+    """Check the addresses that the filter allows for each DNS name, and who may query the DNS."""
     found = {one.name: servers for one, servers in dns_names.resolving(cluster.topology).items()}
     if not found:
         return Finding(True, "aucun nom DNS : que des adresses", "invoke flows")
     seen: dict[str, None] = {}
 
     def faults(container: str) -> Iterator[str]:
-        rules = inside(cluster, container, *TABLE)
+        rules = inside(cluster, container, *LIST_DNS_TABLE)
         for number, server in enumerate(found[container]):
             if not (addresses := elements(rules, number)):
                 yield f"{server.name} n'a pas d'adresse (« invoke logs --node {container} »)"
@@ -32,14 +30,19 @@ def followed(cluster: Cluster) -> Finding:
                 if not dns_names.is_allowed(cluster.settings, address):
                     yield f"{server.name} mène à {address}"
             seen[f"{server.name}:{server.port} → {', '.join(addresses)}"] = None
-        if inside(cluster, container, "sh", "-c", ASK, "ask", found[container][0].name).strip():
+        # This lookup does not run as the resolver's user, so the filter must refuse it at once.
+        if inside(
+            cluster, container, "sh", "-c", dns.LOOKUP, "ask", found[container][0].name
+        ).strip():
             yield "un autre compte que celui du résolveur interroge le DNS"
 
     wrong = everywhere(found, faults)
-    return judged(wrong, "\n".join(seen), inside_command(cluster, next(iter(found)), *TABLE))
+    return judged(
+        wrong, "\n".join(seen), inside_command(cluster, next(iter(found)), *LIST_DNS_TABLE)
+    )
 
 
 def elements(rules: str, number: int) -> list[str]:
-    """Return the addresses of a server in nft's listing (docker/pod/resolver.py)."""
+    """Return a server's addresses from nft's listing (see docker/pod/resolver.py)."""
     body = re.search(rf"set adresses{number} \{{([^}}]*)\}}", rules)
     return re.findall(r"\d+(?:\.\d+){3}", body[1]) if body else []

@@ -1,4 +1,4 @@
-"""What each container of the cluster may be and do: one table, derived from the topology."""
+"""The privileges, networks, ports and mounts that each container must have, given the topology."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.roles import OUTWARD, UID, Container, Role
 
-# The number of each capability (linux/capability.h), by the name that compose gives it.
+# This maps each capability's name in Compose to its number (linux/capability.h).
 CAPABILITIES = {
     "SETGID": 6,
     "SETUID": 7,
@@ -31,9 +31,10 @@ ARCHIVES, BACKUPS, DRILL = (f"{REPOSITORY}/{part}" for part in ("archive", "back
 class Rights:
     """The privileges of one kind of container.
 
-    ``account`` is the user that the engine starts, ``processes`` the uid and capabilities of
-    those that run afterwards, ``bounding`` what they could ever regain. ``tmpfs`` is where they
-    may write besides their data. A container that only sleeps has no health to check.
+    ``account`` is the user that the engine starts it as. ``processes`` holds the uid and the
+    capabilities of the processes that run afterwards, and ``bounding`` is their bounding set.
+    ``tmpfs`` lists where they may write besides their data. ``health`` is false for a container
+    that needs no health check.
     """
 
     stage: str
@@ -43,44 +44,45 @@ class Rights:
     bounding: frozenset[str] = NONE
     tmpfs: frozenset[str] = frozenset()
     health: bool = True
-    # In its machine's own network; its capabilities pass to the programs that it starts.
+    # The container uses the host's network; the programs that it starts inherit its capabilities.
     host_network: bool = False
     ambient: bool = False
 
 
-def _own(role: Role) -> frozenset[tuple[int, frozenset[str]]]:
-    """Return processes of the role's own account, without any capability."""
+def _unprivileged(role: Role) -> frozenset[tuple[int, frozenset[str]]]:
+    """Return the ``processes`` of a container that runs as its role's user, with no capability."""
     return frozenset({(UID[role], NONE)})
 
 
 _GATEWAY = frozenset({"NET_RAW", "SETUID", "SETGID"})
 _VRRP = frozenset({"NET_ADMIN", "NET_RAW"})
-# Starts as root to set routes or a packet filter, then sleeps as nobody, without anything.
-_SLEEPER = Rights(
+# A pause container starts as root to set routes or a packet filter, then sleeps as nobody, with no
+# capability.
+_PAUSE = Rights(
     "pod",
     "",
     frozenset({(NOBODY, NONE)}),
     added=frozenset({"NET_ADMIN", "SETUID", "SETGID", "SETPCAP"}),
     health=False,
 )
-# Its end is its container's: there is no other health to ask for.
+# The container stops when its process does, so it needs no health check.
 _PGBACKREST = Rights(
     "pg",
     "pgbackrest",
-    _own(Role.BACKUP),
+    _unprivileged(Role.BACKUP),
     tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
     health=False,
 )
-_PROMETHEUS = Rights("watch", "prometheus", _own(Role.WATCH), health=False)
+_PROMETHEUS = Rights("watch", "prometheus", _unprivileged(Role.WATCH), health=False)
 RIGHTS: dict[str, Rights] = {
-    Role.ETCD: Rights("etcd", "etcd", _own(Role.ETCD)),
+    Role.ETCD: Rights("etcd", "etcd", _unprivileged(Role.ETCD)),
     Role.PG: Rights(
         "pg",
         "postgres",
-        _own(Role.PG),
+        _unprivileged(Role.PG),
         tmpfs=frozenset({"/run/postgresql", "/run/patroni", "/tmp"}),  # noqa: S108  # a tmpfs there
     ),
-    # The root master reads the keys; the worker that serves keeps what `usesrc` needs.
+    # The master runs as root to read the keys; the worker keeps only what `usesrc` needs.
     Role.GATEWAY: Rights(
         "haproxy",
         "0",
@@ -90,47 +92,47 @@ RIGHTS: dict[str, Rights] = {
         tmpfs=frozenset({"/run/haproxy"}),
     ),
     Role.HAPROXY: Rights(
-        "haproxy", "haproxy", _own(Role.HAPROXY), tmpfs=frozenset({"/run/haproxy"})
+        "haproxy", "haproxy", _unprivileged(Role.HAPROXY), tmpfs=frozenset({"/run/haproxy"})
     ),
     Role.PGBOUNCER: Rights(
-        "pgbouncer", "pgbouncer", _own(Role.PGBOUNCER), tmpfs=frozenset({"/run/pgbouncer"})
+        "pgbouncer", "pgbouncer", _unprivileged(Role.PGBOUNCER), tmpfs=frozenset({"/run/pgbouncer"})
     ),
-    # Ends with the first of its tasks that fails: there is no other health to ask for.
-    Role.LOG: replace(_SLEEPER, stage="log", processes=_own(Role.LOG)),
+    # The container stops as soon as one of its tasks fails, so it needs no health check.
+    Role.LOG: replace(_PAUSE, stage="log", processes=_unprivileged(Role.LOG)),
     Role.AGENT: _PGBACKREST,
     Role.BACKUP: _PGBACKREST,
     Role.JOBS: _PGBACKREST,
     **dict.fromkeys(
         (Role.MIRROR, Role.S3),
         replace(
-            _SLEEPER,
+            _PAUSE,
             stage="mirror",
-            processes=_own(Role.MIRROR),
+            processes=_unprivileged(Role.MIRROR),
             tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
         ),
     ),
     Role.COPY: Rights(
         "pg",
         "postgres",
-        _own(Role.COPY),
+        _unprivileged(Role.COPY),
         tmpfs=frozenset({"/run/postgresql", "/tmp"}),  # noqa: S108  # a tmpfs there
         health=False,
     ),
-    Role.IMPORT: _SLEEPER,
-    # keepalived keeps what addresses and raw packets need; who checks the entrances, nothing.
+    Role.IMPORT: _PAUSE,
+    # keepalived keeps the capabilities for addresses and raw packets; the endpoint check has none.
     Role.VIP: Rights(
         "vip",
         "",
-        _own(Role.VIP) | {(UID[Role.VIP], _VRRP)},
-        added=_SLEEPER.added | _VRRP,
+        _unprivileged(Role.VIP) | {(UID[Role.VIP], _VRRP)},
+        added=_PAUSE.added | _VRRP,
         bounding=_VRRP,
         tmpfs=frozenset({"/run/keepalived"}),
         health=False,
         host_network=True,
         ambient=True,
     ),
-    Role.GUARD: _SLEEPER,
-    Role.HOLDER: _SLEEPER,
+    Role.GUARD: _PAUSE,
+    Role.HOLDER: _PAUSE,
     **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH), _PROMETHEUS),
     Role.ALERTS: replace(_PROMETHEUS, tmpfs=frozenset({DATA})),
 }
@@ -138,7 +140,7 @@ RIGHTS: dict[str, Rights] = {
 
 @dataclass(frozen=True)
 class Expected:
-    """One container as it must be; ``pod`` names the one whose network it shares, if any."""
+    """The expected state of one container; ``pod`` names the one whose network it shares."""
 
     name: str
     rights: Rights
@@ -150,7 +152,7 @@ class Expected:
 
 
 def expected(topology: Topology) -> tuple[Expected, ...]:
-    """Return every container that the topology says runs."""
+    """Return the expected state of every container of the topology."""
     names = {c.name for c in topology.containers}
     rows = []
     for container in topology.containers:
@@ -173,7 +175,7 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
 
 
 def _rights(topology: Topology, container: Container) -> Rights:
-    """Add the resolver, if there is one: it changes the filter, what reads the DNS for it not."""
+    """Return a role's privileges, plus any DNS resolver's: NET_ADMIN, but none for its lookups."""
     rights = RIGHTS[container.role]
     if not dns_names.of(topology, container):
         return rights
@@ -190,9 +192,9 @@ def _networks(topology: Topology, kind: str, node: str) -> frozenset[str]:
 
 
 def _ports(topology: Topology, node: str) -> frozenset[tuple[int, str, int]]:
-    """Return (port inside, address of the machine, port of the machine) of what a node offers."""
+    """Return (container port, host address, host port) for each port that a node publishes."""
     s = topology.settings
-    if topology.several:  # also what the other machines use
+    if topology.several:  # the ports that the other machines use are published too
         address = topology.machine(node).address
         numbers = {flow.number(topology) for flow in FLOWS if flow.target == kind_of(node)}
         return frozenset((number, address, number) for number in numbers)
@@ -209,10 +211,10 @@ def _ports(topology: Topology, node: str) -> frozenset[tuple[int, str, int]]:
 
 
 def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, str, bool]]:
-    """Return (volume, place, writable) of each of a container's volumes.
+    """Return (volume, mount point, writable) for each of a container's volumes.
 
-    The agent of the backups, and who measures, only read the data; who receives archives only
-    reads the backups, and who restores them to see reads both.
+    The backup agent and the metrics exporter only read the data. The repository server only reads
+    the backups, and the restore drill only reads the backups and the WAL archive.
     """
     name, role, node = container.name, container.role, container.node
     log = f"log-{name.removesuffix('-log')}"

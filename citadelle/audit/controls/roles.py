@@ -1,4 +1,4 @@
-"""PostgreSQL's roles, rights and code, as the catalogue of the primary says them."""
+"""Controls on PostgreSQL's roles, privileges and functions, read from the primary's catalog."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import judged, leader, sql, sql_command
-from citadelle.model.catalog import DBA
+from citadelle.model.catalog import DBA, DBA_POWERS
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology.credentials import BACKUP_ROLE
@@ -15,8 +15,8 @@ Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 LOOKUP = "citadelle.pgbouncer_lookup search_path=pg_catalog, pg_temp"
 STATISTICS = "extension pg_stat_statements"
-# Only where tables are named for the audit trail (config/postgresql/base.sql.j2).
-KEEPER = "citadelle_keep_audited search_path=pg_catalog, pg_temp"
+# This function exists only in databases with audited tables (config/postgresql/base.sql.j2).
+AUDIT_TRIGGER_FUNCTION = "citadelle_keep_audited search_path=pg_catalog, pg_temp"
 
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1;"
 SUPERUSERS = "SELECT rolname FROM pg_roles WHERE rolsuper;"
@@ -32,11 +32,12 @@ SELECT rolname || CASE WHEN rolpassword IS NULL THEN ' : sans mot de passe'
     ELSE ' : autre chose que SCRAM' END
 FROM pg_authid WHERE rolcanlogin AND coalesce(rolpassword, '') NOT LIKE 'SCRAM-SHA-256$%';
 """
-# The role of `dba` and those that are in it: PG-43 judges them.
+# This selects the role `dba` and its members, which PG-43 checks.
 DBAS = f"""(SELECT a.oid FROM pg_roles a, pg_roles b
     WHERE b.rolname = '{DBA}' AND NOT a.rolsuper AND pg_has_role(a.oid, b.oid, 'MEMBER'))"""  # noqa: S608  # a constant
-# Of PostgreSQL's own roles (made with the cluster, see FOREIGN) and of Citadelle's: people's roles
-# in a group of theirs are ordinary. A place among the reserved connections is no right to anything.
+# This lists the members of PostgreSQL's built-in roles (by OID, see FOREIGN) and of Citadelle's
+# roles. Membership in a user-defined group is ordinary, and pg_use_reserved_connections gives
+# access to nothing.
 MEMBERS = f"""
 SELECT m.rolname || ' dans ' || g.rolname
 FROM pg_auth_members a JOIN pg_roles g ON g.oid = a.roleid JOIN pg_roles m ON m.oid = a.member
@@ -44,7 +45,7 @@ WHERE m.rolname NOT LIKE 'pg\\_%' AND g.rolname <> 'pg_use_reserved_connections'
 AND m.rolname <> '{DBA}' AND (g.oid < 16384 OR g.rolname = 'citadelle_audit'
     OR has_database_privilege(g.oid, 'postgres', 'CONNECT') AND g.oid NOT IN {DBAS});
 """  # noqa: S608  # constants
-# Databases that nobody enters (template0) keep PostgreSQL's own rights.
+# Databases that allow no connection (template0) keep PostgreSQL's default privileges.
 PUBLIC_DATABASES = """
 SELECT d.datname || ' : ' || a.privilege_type
 FROM pg_database d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) a
@@ -54,12 +55,12 @@ PUBLIC_SCHEMAS = """
 SELECT n.nspname || ' : CREATE' FROM pg_namespace n, aclexplode(n.nspacl) a
 WHERE a.grantee = 0 AND a.privilege_type = 'CREATE';
 """
-# C functions, foreign servers and subscriptions reach outside of the database. Those C functions
-# that are PostgreSQL's own were made with the cluster (FirstNormalObjectId, access/transam.h); by
-# their number, not by their schema: a superuser's may lie in pg_catalog too. Trusted extensions are
-# harmless by PostgreSQL's own judgement: applications create them. A superuser creates the others
-# for them (docs/connexion.md); what these open to the outside is a server or a language, seen
-# here, but for dblink: it lets anybody connect to anywhere. `invoke db.import` has a subscription.
+# C functions, foreign servers and subscriptions reach outside the database. Built-in C functions
+# are recognised by their OID (FirstNormalObjectId, access/transam.h), not by their schema, since a
+# superuser can create one in pg_catalog. PostgreSQL deems trusted extensions harmless, and
+# applications create them. A superuser creates the others on request (docs/connexion.md); those
+# reach outside through a server or a language, which this query lists. The exception is dblink,
+# which lets anybody connect anywhere. `invoke db.import` has a subscription of its own.
 FOREIGN = """
 SELECT 'langage ' || lanname FROM pg_language
     WHERE lanname NOT IN ('internal', 'c', 'sql', 'plpgsql')
@@ -82,15 +83,16 @@ UNION ALL SELECT 'déclencheur d''événement ' || e.evtname || ', fonction de '
         AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_event_trigger'::regclass
             AND d.objid = e.oid AND d.deptype = 'e'));
 """
-# Nobody calls a trigger's function, whatever his rights.
+# An event trigger's function cannot be called directly, so its EXECUTE privilege does not matter.
 DEFINERS = """
 SELECT p.oid::regproc || ' ' || coalesce(array_to_string(p.proconfig, ' '), 'sans search_path')
     || CASE WHEN has_function_privilege('public', p.oid, 'EXECUTE')
         AND p.prorettype <> 'event_trigger'::regtype THEN ' (PUBLIC)' ELSE '' END
 FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner WHERE p.prosecdef AND r.rolsuper;
 """
-# Of whole databases, by name, and of the cluster's own roles: only DBAs enter `postgres` too.
-# Sorted: PostgreSQL keeps them in the order in which they were first set.
+# This lists the settings of whole databases (names only) and of the cluster's own roles, which are
+# those that can connect to `postgres`, DBAs aside. They are sorted, because PostgreSQL keeps them
+# in the order in which they were first set.
 OVERRIDES = f"""
 SELECT coalesce(r.rolname, 'tous') || coalesce(' (' || d.datname || ')', '') || ' : '
     || CASE WHEN r.oid IS NULL THEN (SELECT string_agg(name, ', ' ORDER BY name COLLATE "C")
@@ -100,7 +102,7 @@ FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
     LEFT JOIN pg_database d ON d.oid = s.setdatabase
 WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT') AND r.oid NOT IN {DBAS};
 """  # noqa: S608  # a constant
-# What is in an application's way when it saves its database, extensions excepted.
+# These superuser-owned objects, extensions aside, would break an application's own dump.
 SUPERUSER_S = """
 SELECT 'schéma ' || n.nspname FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
     WHERE r.rolsuper AND n.oid >= 16384 AND current_database() <> 'postgres'
@@ -114,14 +116,27 @@ UNION ALL SELECT 'table ou vue ' || c.oid::regclass
     AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND NOT EXISTS (SELECT FROM pg_depend d
         WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e');
 """
+# This lists the roles that `dba` is a member of, and each member of `dba` with its pgAudit
+# settings.
+ADMINISTRATORS = f"""
+SELECT r.rolname || ' : ' || CASE WHEN r.oid = d.oid THEN coalesce((SELECT string_agg(
+        pg_get_userbyid(roleid), ', ' ORDER BY pg_get_userbyid(roleid))
+        FROM pg_auth_members WHERE member = d.oid), '') || CASE WHEN r.rolcanlogin
+        THEN ', LOGIN' ELSE '' END
+    WHEN NOT r.rolcanlogin THEN 'sans connexion'
+    ELSE coalesce((SELECT string_agg(one, ', ') FROM pg_db_role_setting, unnest(setconfig) AS one
+        WHERE setrole = r.oid AND one LIKE 'pgaudit.%'), 'sans trace') END
+FROM pg_roles r, pg_roles d
+WHERE d.rolname = '{DBA}' AND NOT r.rolsuper AND pg_has_role(r.oid, d.oid, 'MEMBER');
+"""  # noqa: S608  # a constant
 
 
 def _nothing(_cluster: Cluster) -> tuple[()]:
     return ()
 
 
-def _only(query: str, allowed: Callable[[Cluster], Collection[str]], good: str) -> Check:
-    """Return a check that one query on the primary gives these rows and no other."""
+def _exact_rows(query: str, allowed: Callable[[Cluster], Collection[str]], good: str) -> Check:
+    """Return a check that a query on the primary returns exactly the allowed rows."""
 
     def check(cluster: Cluster) -> Finding:
         node = leader(cluster)
@@ -134,12 +149,12 @@ def _only(query: str, allowed: Callable[[Cluster], Collection[str]], good: str) 
     return check
 
 
-def _nowhere(
+def _in_every_database(
     query: str, good: str, ours: Callable[[Cluster], Collection[tuple[str, str]]] = _nothing
 ) -> Check:
-    """Return a check that in no database one query gives rows, but ours: (database, row).
+    """Return a check that a query, run in every database, returns exactly the rows of ``ours``.
 
-    The application's must be among those that were read, and ours must be there.
+    ``ours`` gives (database, row) pairs. The application's database and `postgres` must be read.
     """
 
     def check(cluster: Cluster) -> Finding:
@@ -163,13 +178,17 @@ def _command(cluster: Cluster, node: str, query: str, database: str = "postgres"
 
 
 def _definers(cluster: Cluster) -> list[tuple[str, str]]:
-    """Return Citadelle's own functions; one of them only where tables are audited."""
-    kept = [(one.name, KEEPER) for one in cluster.settings.catalog.databases if one.audited]
+    """Return Citadelle's own SECURITY DEFINER functions, each with its database."""
+    kept = [
+        (one.name, AUDIT_TRIGGER_FUNCTION)
+        for one in cluster.settings.catalog.databases
+        if one.audited
+    ]
     return [("postgres", LOOKUP), *kept]
 
 
-def _links(cluster: Cluster) -> list[tuple[str, str]]:
-    """Return the statistics, and the foreign servers of databases.yml."""
+def _allowed_links(cluster: Cluster) -> list[tuple[str, str]]:
+    """Return the allowed rows of FOREIGN: pg_stat_statements and the declared foreign servers."""
     servers = [
         (one.name, f"serveur étranger {server.name} {server.address}")
         for one in cluster.settings.catalog.databases
@@ -184,20 +203,25 @@ def _replicating(cluster: Cluster) -> list[str]:
 
 
 def _overrides(s: Settings) -> list[str]:
-    """Return what config/postgresql/schema.sql.j2 sets: who can read everything hides nothing."""
-    readers = (s.postgres_user, s.monitoring_user)
+    """Return the expected settings of roles (config/postgresql/schema.sql.j2) and databases.
+
+    A role that can read everything has all its statements audited.
+    """
+    statistics_users = (s.postgres_user, s.monitoring_user)
     plain = (s.monitoring_user, s.replicator_user, s.pgbouncer_auth_user)
     empty, traced = 'search_path=""', "pgaudit.log=all"
-    patient = [f"{name}_timeout=0" for name in ("statement", "lock", "transaction", "idle_session")]
+    no_timeouts = [
+        f"{name}_timeout=0" for name in ("statement", "lock", "transaction", "idle_session")
+    ]
     own = {
-        s.postgres_user: [empty, traced, *patient, "log_min_duration_statement=-1"],
+        s.postgres_user: [empty, traced, *no_timeouts, "log_min_duration_statement=-1"],
         s.rewind_user: [empty, traced],
         **{user: [empty] for user in plain},
-        BACKUP_ROLE: [empty, *patient],
+        BACKUP_ROLE: [empty, *no_timeouts],
     }
     return [
         *(f"{user} : {', '.join(sorted(settings))}" for user, settings in own.items()),
-        *(f"{user} (postgres) : search_path=public" for user in readers),
+        *(f"{user} (postgres) : search_path=public" for user in statistics_users),
         *(
             f"tous ({one.name}) : {', '.join(sorted(dict(one.settings)))}"
             for one in s.catalog.databases
@@ -206,12 +230,29 @@ def _overrides(s: Settings) -> list[str]:
     ]
 
 
+def _administrators(cluster: Cluster) -> Finding:
+    catalog, node = cluster.settings.catalog, leader(cluster)
+    # A DBA that has no password yet cannot log in.
+    allowed = {f"{r.name} : sans connexion" for r in catalog.roles if catalog.is_dba(r)}
+    allowed |= {f"{name} : pgaudit.log=all" for name in catalog.dba_accounts}
+    allowed |= {f"{DBA} : ", f"{DBA} : {', '.join(sorted(DBA_POWERS))}"}
+    found = {row for row in sql(cluster, node, ADMINISTRATORS) if row}
+    good = "aucun DBA"
+    if catalog.dba_accounts:
+        good = (
+            f"choix de databases.yml : {', '.join(catalog.dba_accounts)}, dans "
+            f"{', '.join(DBA_POWERS)} seulement ; tous leurs ordres sont tracés"
+        )
+    command = sql_command(cluster, node, " ".join(ADMINISTRATORS.split()))
+    return judged((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
+
+
 CONTROLS = (
     Control(
         "PG-30",
         "Un seul superutilisateur",
         (CIS + "4.3",),
-        _only(
+        _exact_rows(
             SUPERUSERS,
             lambda c: [c.topology.settings.postgres_user],
             "celui de POSTGRES_USER",
@@ -221,7 +262,7 @@ CONTROLS = (
         "PG-31",
         "Aucun pouvoir de plus aux autres rôles",
         (CIS + "4.3", CIS + "7.1"),
-        _only(
+        _exact_rows(
             POWERS,
             _replicating,
             "REPLICATION pour le rôle de réplication et qui lit un slot déclaré ; ni CREATEROLE, "
@@ -232,7 +273,7 @@ CONTROLS = (
         "PG-32",
         "Tout compte a un mot de passe, en SCRAM",
         (CIS + "4.10",),
-        _only(
+        _exact_rows(
             VERIFIERS,
             lambda c: [
                 f"{role} : sans mot de passe"
@@ -246,7 +287,7 @@ CONTROLS = (
         "PG-33",
         "Aucun rôle n'hérite de ceux du système ou du cluster, sauf la supervision",
         ("Manuel PostgreSQL 17, 21.5",),
-        _only(
+        _exact_rows(
             MEMBERS,
             lambda c: [
                 f"{c.topology.settings.monitoring_user} dans pg_monitor",
@@ -261,29 +302,31 @@ CONTROLS = (
         "PG-34",
         "PUBLIC n'a aucun droit sur les bases",
         (),
-        _only(PUBLIC_DATABASES, _nothing, "ni CONNECT, ni TEMPORARY, sur aucune base ouverte"),
+        _exact_rows(
+            PUBLIC_DATABASES, _nothing, "ni CONNECT, ni TEMPORARY, sur aucune base ouverte"
+        ),
     ),
     Control(
         "PG-35",
         "PUBLIC ne crée rien dans les schémas",
         ("Manuel PostgreSQL 17, 5.10",),
-        _nowhere(PUBLIC_SCHEMAS, "CREATE sur aucun schéma"),
+        _in_every_database(PUBLIC_SCHEMAS, "CREATE sur aucun schéma"),
     ),
     Control(
         "PG-36",
         "Aucun code ni lien vers l'extérieur",
         (),
-        _nowhere(
+        _in_every_database(
             FOREIGN,
             "ni langage, fonction C, serveur étranger non déclaré, souscription ou dblink",
-            _links,
+            _allowed_links,
         ),
     ),
     Control(
         "PG-37",
         "Aucune fonction de plus aux droits du superutilisateur",
         (CIS + "4.5",),
-        _nowhere(
+        _in_every_database(
             DEFINERS, "celles de Citadelle seules, search_path fixé, fermées à PUBLIC", _definers
         ),
     ),
@@ -291,7 +334,7 @@ CONTROLS = (
         "PG-38",
         "Rôles du cluster : recherche dans le système seulement, trace entière",
         ("Manuel PostgreSQL 17, 5.10.6",),
-        _only(
+        _exact_rows(
             OVERRIDES,
             lambda c: _overrides(c.settings),
             "search_path vide hors de la base postgres, pgaudit.log = all pour qui peut tout lire, "
@@ -303,6 +346,12 @@ CONTROLS = (
         "PG-39",
         "Une application sauvegarde et restaure sa base entière",
         (),
-        _nowhere(SUPERUSER_S, "ni schéma, ni table, ni vue du superutilisateur"),
+        _in_every_database(SUPERUSER_S, "ni schéma, ni table, ni vue du superutilisateur"),
     ),
+)
+ADMINISTRATION = Control(
+    "PG-43",
+    "Les DBA sont ceux qui sont déclarés, tracés, sans pouvoir de plus",
+    ("Manuel PostgreSQL 17, 21.5",),
+    _administrators,
 )

@@ -1,4 +1,4 @@
-"""Backups: what is written reaches the repository, and can be restored."""
+"""Controls on backups: WAL is archived, a recent backup exists, and a restore was tested."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _restorable(cluster: Cluster) -> Finding:
     return judged(backups.warnings(cluster.topology, found), good, f"{command} info")
 
 
-def _tried(cluster: Cluster) -> Finding:
+def _restore_drill(cluster: Cluster) -> Finding:
     found = repository.observe(cluster.topology)
     return judged(drilled.warnings(found), drilled.summary(found), "invoke drill.restore")
 
@@ -53,5 +53,7 @@ CONTROLS = (
         ("CIS PostgreSQL 17 v1.1.0, 7.3",),
         _restorable,
     ),
-    Control("SA-03", "Une sauvegarde restaurée pour voir, il y a moins d'un mois", (), _tried),
+    Control(
+        "SA-03", "Une sauvegarde restaurée pour voir, il y a moins d'un mois", (), _restore_drill
+    ),
 )

@@ -1,6 +1,6 @@
-"""Controls on the secrets: found where the table says (credentials.py), and nowhere else.
+"""Controls on the secrets: each must be where credentials.py says, and nowhere else.
 
-A finding names the variable and the place; the value is never written.
+A finding names the variable and its location, never its value.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ OBJECTS = ("container", "image", "volume", "network")
 HISTORY = ("log", "--all", "--patch", "--text", "--no-color", "--no-ext-diff")
 
 
-def _searched(cluster: Cluster, what: Iterable[Haystack], kind: str, command: str) -> Finding:
-    """Search for every secret and private key; nothing read is a fault too."""
+def _search(cluster: Cluster, what: Iterable[Haystack], kind: str, command: str) -> Finding:
+    """Search for every secret and private key; having read nothing is a fault too."""
     found = secret_scan.search(what, secret_scan.of_cluster(cluster))
     faults = [str(hit) for hit in found.hits]
     if not found.size:
@@ -41,9 +41,10 @@ def _searched(cluster: Cluster, what: Iterable[Haystack], kind: str, command: st
 
 
 def _names(cluster: Cluster, kind: str) -> list[str]:
-    """Return the cluster's objects of a kind.
+    """Return the names of the cluster's containers, images, volumes or networks.
 
-    Images by their names: they outlive an authority, whose fingerprint their label keeps.
+    Images are listed by name, not by label: the label holds the fingerprint of a CA, and an image
+    can outlive that CA.
     """
     if kind == "image":
         return [images.name(cluster.topology, stage) for stage in images.STAGES]
@@ -55,7 +56,7 @@ def _layers(cluster: Cluster) -> Finding:
     with streams.command(engine.images.save_command(*names)) as stream:
         command = f"docker save {' '.join(names)} | grep -a -F -f SECRETS"
         kind = f"fichiers et couches de {len(names)} images"
-        return _searched(cluster, secret_scan.archive(stream), kind, command)
+        return _search(cluster, secret_scan.archive(stream), kind, command)
 
 
 def _descriptions(cluster: Cluster) -> Finding:
@@ -68,7 +69,7 @@ def _descriptions(cluster: Cluster) -> Finding:
             yield f"docker image history {name}", [history.encode()]
 
     command = f"docker inspect {' '.join(_names(cluster, 'container'))} | grep -F -f SECRETS"
-    return _searched(cluster, texts(), "descriptions du moteur", command)
+    return _search(cluster, texts(), "descriptions du moteur", command)
 
 
 def _processes(cluster: Cluster) -> Finding:
@@ -76,9 +77,7 @@ def _processes(cluster: Cluster) -> Finding:
     hidden: list[str] = []
     what = environments.shown(cluster, rows, hidden)
     command = f"docker exec {cluster.topology.container(rows[0].name)} sh -c '{environments.READ}'"
-    finding = _searched(
-        cluster, what, "lectures de lignes de commande et d'environnements", command
-    )
+    finding = _search(cluster, what, "lectures de lignes de commande et d'environnements", command)
     if not finding.ok or not hidden:
         return finding
     seen = f"{finding.seen} (cachés par le noyau, même dedans : {', '.join(hidden)})"
@@ -98,11 +97,11 @@ def _logs(cluster: Cluster) -> Finding:
             with streams.command(argv) as stream:
                 yield f"journal de {node}", streams.blocks(stream)
 
-    return _searched(cluster, texts(), "journaux", f"docker logs {names[0]} 2>&1")
+    return _search(cluster, texts(), "journaux", f"docker logs {names[0]} 2>&1")
 
 
 def written(cluster: Cluster, *roots: Path) -> Iterator[Path]:
-    """Yield the files below some directories, but for this cluster's own ``.env`` and keys."""
+    """Yield the files under these directories, except this cluster's own ``.env`` and keys."""
     own = cluster.home.pki.resolve()
     seen = set()
     for root in roots:
@@ -120,12 +119,12 @@ def _reports(cluster: Cluster) -> Finding:
 
     def texts() -> Iterator[Haystack]:
         for path in written(cluster, *roots):
-            # Gone since it was listed: nothing of it is left to find.
+            # A file that was deleted since it was listed has nothing left to search.
             with suppress(FileNotFoundError), path.open("rb") as file:
                 yield os.path.relpath(path, SITE), secret_scan.plain(file)
 
     command = "grep -r -a -F -f SECRETS reports build --exclude-dir=pki"
-    return _searched(cluster, texts(), "fichiers de reports/ et build/", command)
+    return _search(cluster, texts(), "fichiers de reports/ et build/", command)
 
 
 def _history(cluster: Cluster) -> Finding:
@@ -137,14 +136,14 @@ def _history(cluster: Cluster) -> Finding:
         raise CitadelleError("git introuvable : l'historique du dépôt n'a pas été examiné.")
     with streams.command([git, *argv[1:]]) as stream:
         what = [("historique git", streams.blocks(stream))]
-        return _searched(cluster, what, "historique", shlex.join(argv))
+        return _search(cluster, what, "historique", shlex.join(argv))
 
 
-def _holders(cluster: Cluster) -> Finding:
-    needles = secret_scan.of_settings(cluster.settings)
+def _distribution(cluster: Cluster) -> Finding:
+    canaries = secret_scan.of_settings(cluster.settings)
     found = files.delivered(cluster)
     faults = (
-        f for r in cluster.topology.consumers for f in files.misheld(r, found[r.name], needles)
+        f for r in cluster.topology.consumers for f in files.misheld(r, found[r.name], canaries)
     )
     good = f"{len(found)} volumes : chaque secret chez ses seuls détenteurs (credentials.py)"
     return judged(faults, good, _volumes(cluster))
@@ -176,7 +175,7 @@ def _contents(cluster: Cluster) -> Finding:
         for r in cluster.topology.consumers:
             expected = delivery.files(cluster, r)
             yield from files.altered(r, found[r.name], expected)
-        # Made for other files: what the volume holds now is not what the process read.
+        # These containers were created for other files than those that their volume now holds.
         for name in delivery.pending(cluster):
             yield f"{name} : démarré avec d'autres fichiers (« invoke up »)"
 
@@ -192,17 +191,17 @@ def _leaf_keys(cluster: Cluster) -> Finding:
 
 
 def _authority_keys(cluster: Cluster) -> Finding:
-    needles = {f: n for f, n in secret_scan.of_keys(cluster.home).items() if n.endswith("/ca")}
+    canaries = {f: n for f, n in secret_scan.of_keys(cluster.home).items() if n.endswith("/ca")}
     volumes = files.delivered(cluster).items()
     what = [(f"{name}:{f.path}", [f.content]) for name, found in volumes for f in found]
-    hits = [*secret_scan.search(what, needles).hits, *files.in_data(cluster)]
+    hits = [*secret_scan.search(what, canaries).hits, *files.in_data(cluster)]
     faults = [str(hit) for hit in hits if hit.name.endswith("/ca")]
-    good = f"{len(set(needles.values()))} autorités : aucune de leurs clés dans un volume"
+    good = f"{len(set(canaries.values()))} autorités : aucune de leurs clés dans un volume"
     return judged(faults, good, _volumes(cluster))
 
 
 def _volumes(cluster: Cluster) -> str:
-    """Return how an auditor sees a volume himself."""
+    """Return the command with which an auditor lists a volume."""
     volume = f"{cluster.name}_conf-{cluster.topology.consumers[0].name}"
     mount = f"--volume={volume}:/v:ro"
     return f"docker run --rm --network=none --user=0 {mount} IMAGE find /v -ls"
@@ -215,7 +214,7 @@ CONTROLS = (
     Control("SE-04", "Aucun secret dans les journaux", (), _logs),
     Control("SE-05", "Aucun secret dans les rapports et fichiers produits", (), _reports),
     Control("SE-06", "Aucun secret dans l'historique git", (), _history),
-    Control("SE-07", "Chaque secret livré à ses seuls détenteurs", (), _holders),
+    Control("SE-07", "Chaque secret livré à ses seuls détenteurs", (), _distribution),
     Control(
         "SE-08",
         "Aucun secret dans les données d'etcd et de PostgreSQL (tables de 64 Mio au plus)",

@@ -1,4 +1,4 @@
-"""Every door that speaks TLS, tried live: versions, suites, certificates, clear text, ports."""
+"""Controls on the listeners (TLS versions, suites, certificates, ports) and on DNS egress."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from citadelle.pki import chains
 from citadelle.pki.site import folder
 
 ANSSI = "ANSSI SDE-NT-35 v1.2, "
-# TLS 1.3's suites with AEAD (RFC 8446, B.4), without the two for tiny devices.
+# These are the TLS 1.3 suites (RFC 8446, B.4), without the two for constrained devices.
 SUITES = {
     "TLS_AES_128_GCM_SHA256",
     "TLS_AES_256_GCM_SHA384",
     "TLS_CHACHA20_POLY1305_SHA256",
 }
 RULES = ("nft", "--stateless", "list", "ruleset")
-# What a node also listens on inside, where no network leads: it is no door.
+# Each kind of node also listens on these loopback ports, which no network reaches.
 LOOPBACK = {
     "etcd": ("etcd_client_port",),
     "pg": ("pg_port", "patroni_rest_port"),
@@ -41,20 +41,20 @@ LOOPBACK = {
 
 
 @once
-def _negotiated(cluster: Cluster, entrance: Entrance) -> tuple[str, str, bytes]:
-    """Return the version, the suite and the certificate (DER) that a door gives."""
+def _negotiated(cluster: Cluster, endpoint: Entrance) -> tuple[str, str, bytes]:
+    """Return the TLS version, the suite and the certificate (DER) that an endpoint negotiates."""
     tls = probes.context(
-        cluster, entrance.listener, probes.own(cluster.topology, entrance.listener)
+        cluster, endpoint.listener, probes.own(cluster.topology, endpoint.listener)
     )
-    with probes.session(entrance, tls) as found:
+    with probes.session(endpoint, tls) as found:
         suite = cast("tuple[str, str, int]", found.cipher())[0]
         return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
 
 
-def _old(cluster: Cluster, entrance: Entrance, suites: str = "ALL") -> ssl.SSLContext:
-    """Return a context that offers what is older than 1.3, and nothing newer."""
+def _legacy_context(cluster: Cluster, endpoint: Entrance, suites: str = "ALL") -> ssl.SSLContext:
+    """Return a context that offers only TLS 1.2 and older versions."""
     tls = probes.context(
-        cluster, entrance.listener, probes.own(cluster.topology, entrance.listener)
+        cluster, endpoint.listener, probes.own(cluster.topology, endpoint.listener)
     )
     tls.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     tls.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -68,16 +68,16 @@ def _all(cluster: Cluster) -> tuple[Entrance, ...]:
 
 
 def _command(cluster: Cluster, option: str) -> str:
-    """Return how an auditor does one of these handshakes at the first door."""
+    """Return the command with which an auditor repeats a handshake on the first endpoint."""
     first = _all(cluster)[0]
     return probes.tls_command(cluster, first, option, probes.own(cluster.topology, first.listener))
 
 
-def _modern(cluster: Cluster) -> Finding:
-    seen = {entrance: _negotiated(cluster, entrance)[:2] for entrance in _all(cluster)}
+def _tls13(cluster: Cluster) -> Finding:
+    seen = {endpoint: _negotiated(cluster, endpoint)[:2] for endpoint in _all(cluster)}
     faults = [
-        f"{entrance} : {version}, {suite}"
-        for entrance, (version, suite) in seen.items()
+        f"{endpoint} : {version}, {suite}"
+        for endpoint, (version, suite) in seen.items()
         if version != "TLSv1.3" or suite not in SUITES
     ]
     suites = ", ".join(sorted({suite for _, suite in seen.values()}))
@@ -85,19 +85,22 @@ def _modern(cluster: Cluster) -> Finding:
     return judged(faults, good, _command(cluster, "-tls1_3"))
 
 
-def _refusal(listener: Listener) -> str:
-    """Return what a door says to TLS 1.2; pgBackRest 2.60 only lacks its suites."""
+def _expected_alert(listener: Listener) -> str:
+    """Return the alerts that may refuse TLS 1.2; pgBackRest 2.60 merely has no suite for it."""
     bare = listener.server_plane == "backup"
     return "PROTOCOL_VERSION|HANDSHAKE_FAILURE" if bare else "PROTOCOL_VERSION"
 
 
 def _no_downgrade(cluster: Cluster) -> Finding:
     strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.listener))
-    found = {entrance: probes.refusal(entrance, _old(cluster, entrance)) for entrance in strict}
+    found = {
+        endpoint: probes.refusal(endpoint, _legacy_context(cluster, endpoint))
+        for endpoint in strict
+    }
     faults = [
-        f"{entrance} : {reason or 'accepté'}"
-        for entrance, reason in found.items()
-        if not re.search(_refusal(entrance.listener), reason)
+        f"{endpoint} : {reason or 'accepté'}"
+        for endpoint, reason in found.items()
+        if not re.search(_expected_alert(endpoint.listener), reason)
     ]
     good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
     if client_tls.is_lowered(cluster.settings):
@@ -106,20 +109,20 @@ def _no_downgrade(cluster: Cluster) -> Finding:
 
 
 def _old_clients(cluster: Cluster) -> Finding:
-    """Offer the strong suites of TLS 1.2, then all the others, where .env lets it in."""
+    """Where .env allows TLS 1.2, check that strong suites are accepted and all others refused."""
     if not client_tls.is_lowered(cluster.settings):
         return judged([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
     found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.listener)]
-    # TLS 1.0 and 1.1 have no other suites than these.
+    # This also covers TLS 1.0 and 1.1, whose suites are all among the weak ones.
     weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.SUITES)))
 
     def faults() -> Iterator[str]:
-        for entrance in found:
-            if why := _handshake(entrance, _old(cluster, entrance, client_tls.CIPHERS)):
-                yield f"{entrance} : TLS 1.2 refusé ({why})"
-            why = _handshake(entrance, _old(cluster, entrance, weak))
+        for endpoint in found:
+            if why := _handshake(endpoint, _legacy_context(cluster, endpoint, client_tls.CIPHERS)):
+                yield f"{endpoint} : TLS 1.2 refusé ({why})"
+            why = _handshake(endpoint, _legacy_context(cluster, endpoint, weak))
             if "HANDSHAKE_FAILURE" not in why:
-                yield f"{entrance} : suite faible : {why or 'acceptée'}"
+                yield f"{endpoint} : suite faible : {why or 'acceptée'}"
 
     good = (
         f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} ports des applications acceptent "
@@ -129,10 +132,10 @@ def _old_clients(cluster: Cluster) -> Finding:
     return judged(faults(), good, probes.tls_command(cluster, found[0], option, None))
 
 
-def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
-    """Return the alert that ends a handshake; before TLS 1.3, none comes after it."""
+def _handshake(endpoint: Entrance, tls: ssl.SSLContext) -> str:
+    """Return the alert that fails a handshake, if any; before TLS 1.3, none can come later."""
     try:
-        with probes.session(entrance, tls):
+        with probes.session(endpoint, tls):
             return ""
     except ssl.SSLError as error:
         return error.reason or "TLS"
@@ -140,14 +143,14 @@ def _handshake(entrance: Entrance, tls: ssl.SSLContext) -> str:
 
 def _without_certificate(cluster: Cluster) -> Finding:
     found = probes.mutual(cluster.topology)
-    contexts = {entrance: probes.context(cluster, entrance.listener, None) for entrance in found}
+    contexts = {endpoint: probes.context(cluster, endpoint.listener, None) for endpoint in found}
     good = f"{len(found)} ports internes : alerte certificate_required"
     command = probes.tls_command(cluster, found[0], "-tls1_3", None)
-    return judged(_taken(contexts, "REQUIRED"), good, command)
+    return judged(_not_refused(contexts, "REQUIRED"), good, command)
 
 
-def _strangers(topology: Topology) -> list[Shown]:
-    """Return a certificate of each plane that a door asks for: at another's, it is a stranger's."""
+def _client_certificates(topology: Topology) -> list[Shown]:
+    """Return a valid client certificate for each listener that requires one."""
     listeners = (listener for listener in LISTENERS if listener.demand is Demand.REQUIRED)
     return [shown for listener in listeners if (shown := probes.own(topology, listener))]
 
@@ -155,29 +158,29 @@ def _strangers(topology: Topology) -> list[Shown]:
 def _other_planes(cluster: Cluster) -> Finding:
     found = probes.mutual(cluster.topology)
     faults: list[str] = []
-    strangers = _strangers(cluster.topology)
-    for shown in strangers:
+    candidates = _client_certificates(cluster.topology)
+    for shown in candidates:
         elsewhere = [e for e in found if e.listener.client_plane != shown[0]]
         contexts = {
-            entrance: probes.context(cluster, entrance.listener, shown) for entrance in elsewhere
+            endpoint: probes.context(cluster, endpoint.listener, shown) for endpoint in elsewhere
         }
-        faults += _taken(contexts, "UNKNOWN_CA|BAD_CERTIFICATE")
+        faults += _not_refused(contexts, "UNKNOWN_CA|BAD_CERTIFICATE")
     good = (
         f"{len(found)} ports × certificats des autres autorités : tous refusés par une alerte TLS"
     )
-    stranger = next(shown for shown in strangers if shown[0] != found[0].listener.client_plane)
-    return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", stranger))
+    foreign = next(shown for shown in candidates if shown[0] != found[0].listener.client_plane)
+    return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", foreign))
 
 
-def _taken(contexts: dict[Entrance, ssl.SSLContext], reasons: str) -> Iterator[str]:
-    """Yield the doors that did not refuse for one of these reasons."""
-    for entrance, tls in contexts.items():
-        said = probes.refusal(entrance, tls)
-        if not any(reason in said for reason in reasons.split("|")):
-            yield f"{entrance} : {said or 'accepté'}"
+def _not_refused(contexts: dict[Entrance, ssl.SSLContext], reasons: str) -> Iterator[str]:
+    """Yield the endpoints that did not refuse with one of these alerts."""
+    for endpoint, tls in contexts.items():
+        alert = probes.refusal(endpoint, tls)
+        if not any(reason in alert for reason in reasons.split("|")):
+            yield f"{endpoint} : {alert or 'accepté'}"
 
 
-def _served(cluster: Cluster) -> Finding:
+def _served_certificates(cluster: Cluster) -> Finding:
     inventory = {
         (spec.plane, spec.name): leaf.public_bytes(Encoding.DER)
         for spec in certificates(cluster.topology)
@@ -185,29 +188,29 @@ def _served(cluster: Cluster) -> Finding:
     }
 
     def faults() -> Iterator[str]:
-        for entrance in _all(cluster):
-            listener, served = entrance.listener, _negotiated(cluster, entrance)[2]
+        for endpoint in _all(cluster):
+            listener, served = endpoint.listener, _negotiated(cluster, endpoint)[2]
             wanted = [
                 (listener.server_plane, name)
-                for name in listener.shows(cluster.topology, entrance.place.node)
+                for name in listener.shows(cluster.topology, endpoint.place.node)
             ]
             if served not in map(inventory.get, wanted):
-                yield f"{entrance} : certificat autre que celui de l'inventaire"
+                yield f"{endpoint} : certificat autre que celui de l'inventaire"
 
     good = f"{len(_all(cluster))} ports : celui de l'inventaire, vérifié"
     return judged(faults(), good, _command(cluster, "-tls1_3 -showcerts"))
 
 
-def _clear(cluster: Cluster) -> Finding:
+def _rejects_cleartext(cluster: Cluster) -> Finding:
     found = [e for e in _all(cluster) if e.listener.protocol is Protocol.TLS]
 
     def faults() -> Iterator[str]:
-        for entrance in found:
-            place = entrance.place
+        for endpoint in found:
+            place = endpoint.place
             answer = probes.answer_in_clear(place.host, place.port, probes.HTTP_REQUEST)
-            # etcd may say in clear that it wants TLS: an error, not a service.
+            # etcd may answer in cleartext that it requires TLS, which is only an error.
             if answer and b" 400 " not in answer.partition(b"\r\n")[0]:
-                yield f"{entrance} : réponse en clair"
+                yield f"{endpoint} : réponse en clair"
 
     place = found[0].place
     good = "etcd, API REST, tunnels, administration : une requête en clair n'a pas de réponse"
@@ -221,7 +224,7 @@ def _ports(cluster: Cluster) -> Finding:
         found = probes.listeners(cluster, name)
         for address, port in sorted(found - wanted[name]):
             yield f"écoute sur {address}:{port}"
-        # A table that says nothing was not read, or is another network's.
+        # A missing port may mean that the table was not read, or is another namespace's.
         for address, port in sorted(wanted[name] - found):
             yield f"n'écoute pas sur {address}:{port}"
 
@@ -231,11 +234,11 @@ def _ports(cluster: Cluster) -> Finding:
 
 
 def expected_ports(cluster: Cluster) -> dict[str, frozenset[tuple[str, int]]]:
-    """Return the addresses and ports that each node listens on, and no other."""
+    """Return exactly the addresses and ports that each node must listen on."""
     found = {node: set(_loopback(cluster, kind_of(node))) for node in cluster.topology.nodes}
     for listener in LISTENERS:
         for place in listener.places(cluster.topology):
-            # Published ports are the machine's, not the node's.
+            # Published ports belong to the host, not to the node.
             if ip_address(place.host) in cluster.topology.subnets[listener.network]:
                 found[place.node].add((place.host, place.port))
     return {name: frozenset(places) for name, places in found.items()}
@@ -246,8 +249,8 @@ def _loopback(cluster: Cluster, kind: str) -> Iterable[tuple[str, int]]:
     return (("127.0.0.1", getattr(settings, port)) for port in LOOPBACK.get(kind, ()))
 
 
-def _bounded(cluster: Cluster) -> Finding:
-    """Look for a bound on the connections to each door of a pod, as the kernel applies it."""
+def _connection_limits(cluster: Cluster) -> Finding:
+    """Check that the nftables rules in force limit the connections to each listener of a pod."""
 
     def faults(name: str) -> Iterator[str]:
         rules = inside(cluster, name, *RULES)
@@ -266,14 +269,14 @@ def _bounded(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("TL-01", "TLS 1.3 et chiffrement authentifié partout", (ANSSI + "R3",), _modern),
+    Control("TL-01", "TLS 1.3 et chiffrement authentifié partout", (ANSSI + "R3",), _tls13),
     Control("TL-02", "Aucune version antérieure", (ANSSI + "R1", ANSSI + "R4"), _no_downgrade),
     Control("TL-03", "Ports internes : certificat exigé", (), _without_certificate),
     Control("TL-04", "Le certificat d'une autre autorité n'ouvre rien", (), _other_planes),
-    Control("TL-05", "Chaque port sert le certificat prévu", (), _served),
-    Control("TL-06", "Rien ne répond en clair", (), _clear),
+    Control("TL-05", "Chaque port sert le certificat prévu", (), _served_certificates),
+    Control("TL-06", "Rien ne répond en clair", (), _rejects_cleartext),
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
-    Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _bounded),
+    Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _connection_limits),
     Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers.followed),
     Control("TL-10", "TLS 1.2 : par choix seulement, et suites fortes", (), _old_clients),
 )

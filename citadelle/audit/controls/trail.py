@@ -1,4 +1,7 @@
-"""The audit trail: on for every role, kept on the tables that are named; superusers: PG-38."""
+"""Controls on pgAudit: the classes logged for all roles, and the audited tables.
+
+The superuser's own audit settings are checked by PG-38.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
-# What the file says: the superuser who asks has a value of his own.
+# This reads the file's value, because the superuser that runs the query has its own.
 CLASSES = "SELECT setting FROM pg_file_settings WHERE name = 'pgaudit.log' AND applied;"
-# Those of the wanted rights that pgAudit's role lacks.
+# This lists the wanted privileges that pgAudit's role lacks.
 UNAUDITED = (
     "SELECT name || ' ' || wanted FROM (VALUES {}) AS asked (name, wanted) WHERE NOT EXISTS "
     "(SELECT FROM pg_class, aclexplode(relacl) WHERE oid = to_regclass(name) "

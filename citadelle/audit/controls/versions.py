@@ -1,4 +1,4 @@
-"""The versions that really run, as each component says them."""
+"""Ask each running component for its version, and compare versions."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.machine import Machine
 
-# Component, where it runs, how it says its version, on the first line. PostgreSQL and Patroni are
-# asked by their own protocols.
+# Each row has a component, its containers, and a command whose first line gives its version.
+# PostgreSQL and Patroni are asked through their own protocols instead.
 COMMANDS: tuple[tuple[str, Callable[[Topology], tuple[str, ...]], tuple[str, ...]], ...] = (
     ("etcd", lambda t: t.etcd, ("dpkg-query", "--show", "etcd-server")),
     ("HAProxy", lambda t: (*t.haproxy, *t.gateways), ("haproxy", "-v")),
@@ -24,26 +24,26 @@ COMMANDS: tuple[tuple[str, Callable[[Topology], tuple[str, ...]], tuple[str, ...
 
 
 def numbers(text: str) -> tuple[int, ...]:
-    """Return the first dotted number of a text, to compare; empty when there is none."""
+    """Return the first dotted number of a text as a tuple, which is empty if there is none."""
     found = re.search(r"\d+(\.\d+)+", text)
     return tuple(int(part) for part in found.group().split(".")) if found else ()
 
 
 def has_fixes(text: str, upstream: tuple[int, ...], debian: str) -> bool:
-    """Tell whether a version is upstream's first with the fixes, or Debian's older one with them.
+    """Return whether a version has the fixes, either from upstream or as Debian's backports.
 
-    Debian keeps the number that it released and counts its own fixes: ``1.24.1-1+deb13u3``.
+    Debian keeps the upstream number and counts its own updates: ``1.24.1-1+deb13u3``.
     """
     released, _, revision = debian.rpartition("u")
     own = re.search(re.escape(released) + r"u(\d+)", text)
     return int(own[1]) >= int(revision) if own else numbers(text) >= upstream
 
 
-def _places(cluster: Cluster, component: str) -> tuple[str, ...]:
+def _containers(cluster: Cluster, component: str) -> tuple[str, ...]:
     return next((row[1](cluster.topology) for row in COMMANDS if row[0] == component), cluster.pg)
 
 
-def _asked(cluster: Cluster, component: str, name: str) -> str:
+def _ask(cluster: Cluster, component: str, name: str) -> str:
     if component == "PostgreSQL":
         return parameters(cluster, name)["server_version"]
     if component == "Patroni":
@@ -54,17 +54,17 @@ def _asked(cluster: Cluster, component: str, name: str) -> str:
 
 @once
 def said(cluster: Cluster, component: str) -> dict[str, str]:
-    """Return what a component says of its version in each container."""
-    return {name: _asked(cluster, component, name) for name in _places(cluster, component)}
+    """Return the version that a component reports in each of its containers."""
+    return {name: _ask(cluster, component, name) for name in _containers(cluster, component)}
 
 
 def all_said(cluster: Cluster) -> dict[str, str]:
-    """Return each component's version; where several run at the same time, all of them."""
+    """Return each component's version, or all of them if its containers differ."""
 
     def versions(component: str) -> Iterator[str]:
-        for name in _places(cluster, component):
+        for name in _containers(cluster, component):
             try:
-                yield _asked(cluster, component, name)
+                yield _ask(cluster, component, name)
             except CitadelleError:
                 yield f"{name} : inconnue"
 

@@ -1,4 +1,4 @@
-"""The virtual address: the only containers in a machine's own network, and what they do there."""
+"""The control on the virtual address, whose containers alone use the host's network."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology import Topology
 
-# As nft(8) lists them.
+# nft(8) adds these counters to the rules that it lists.
 COUNTER = re.compile(r"counter packets \d+ bytes \d+ ")
 
 
 def table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
-    """Yield how the table in a machine's kernel differs from the rules that it must have."""
+    """Yield each extra or missing rule in the nftables table of the virtual address."""
     start = f"ip daddr {topology.vip}"
-    leads = [
+    dnat = [
         f"{start} tcp dport {port} fib daddr type local dnat to {target}"
         for port, target in vip.forwards(topology, node).items()
     ]
-    # Once for the network's clients, once for the machine's own.
-    wanted = [*leads, *leads]
+    # Each rule appears twice: for remote clients, and for those of the host itself.
+    wanted = [*dnat, *dnat]
     wanted += [
         f"{start} ct state established,related accept",
         f"{start} ip protocol != icmp reject",
@@ -38,7 +38,7 @@ def table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
     yield from (f"règle absente : {line}" for line in wanted)
 
 
-def _address(cluster: Cluster) -> Finding:
+def _virtual_address(cluster: Cluster) -> Finding:
     topology = cluster.topology
     if not topology.vip:
         return judged([], "VIRTUAL_ADDRESS vide : ni keepalived ni VRRP", "invoke status")
@@ -60,6 +60,9 @@ def _address(cluster: Cluster) -> Finding:
 
 CONTROLS = (
     Control(
-        "CT-30", "Adresse virtuelle : un seul porteur, les seuls ports des bases", (), _address
+        "CT-30",
+        "Adresse virtuelle : un seul porteur, les seuls ports des bases",
+        (),
+        _virtual_address,
     ),
 )

@@ -1,7 +1,7 @@
-"""The review of rights: who may do what, in which database, from where.
+"""Review the privileges: who may do what, in which database, and from where.
 
-Read from the primary's catalogue and from the hba files in service, never from databases.yml: what
-was granted by hand is there too. Only the catalogue is read, so no application's code runs.
+They are read from the primary's catalog and the hba files in service, never from databases.yml, so
+manual grants show too. Only the catalog is read, so no application code runs.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ SELECT json_build_object(
         AND pg_has_role(r.oid, g.oid, 'MEMBER') ORDER BY 1)) ORDER BY rolname)
     FROM pg_authid r WHERE rolcanlogin));
 """
-# By account that may connect. It has the rights of each role that it may become (SET ROLE) too.
-# Accounts go by their number: their names are in no database's encoding.
+# This lists the privileges of each account that may connect, including those of the roles that it
+# can SET ROLE to. Accounts are identified by OID, because role names have no defined encoding.
 DATABASE = """
 SET jit = off;
 WITH acting AS MATERIALIZED (
@@ -93,7 +93,7 @@ KINDS = ("base", "schéma", "table ou vue", "fonction SECURITY DEFINER")
 
 @dataclass(frozen=True)
 class Right:
-    """What an account may do to one thing of a database."""
+    """The privileges of an account on one object of a database."""
 
     kind: str
     schema: str
@@ -103,7 +103,7 @@ class Right:
 
 @dataclass(frozen=True)
 class Access:
-    """An account in a database; without ``sources``, its rights are there and it cannot enter."""
+    """An account's privileges in a database; with no ``sources``, it cannot connect to use them."""
 
     database: str
     sources: list[str]
@@ -112,7 +112,7 @@ class Access:
 
 @dataclass(frozen=True)
 class Account:
-    """A role that may log in; ``until`` is the end of its password, in UTC."""
+    """A role that may log in; ``until`` is when its password expires, in UTC."""
 
     name: str
     powers: list[str]
@@ -121,13 +121,13 @@ class Account:
     accesses: list[Access]
 
 
-def review(cluster: Cluster, leader: str, tell: Callable[[str], None]) -> list[Account]:
-    """Return every account, by name."""
+def review(cluster: Cluster, leader: str, on_database: Callable[[str], None]) -> list[Account]:
+    """Return every account, sorted by name; ``on_database`` is called before each database."""
     found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
     sources = _Sources(cluster, hba_rules.lines(found["hba"]), _pooler_lines(cluster))
     held = {}
     for database in found["databases"]:
-        tell(database)
+        on_database(database)
         held[database] = _rights(cluster, leader, database)
     accounts = []
     for one in found["accounts"]:
@@ -144,9 +144,9 @@ def review(cluster: Cluster, leader: str, tell: Callable[[str], None]) -> list[A
 
 def _rights(cluster: Cluster, leader: str, database: str) -> dict[int, list[Right]]:
     topology = cluster.topology
-    said = run_sql(topology, leader, DATABASE, database=database, seconds=CHECKPOINT_SECONDS)
+    output = run_sql(topology, leader, DATABASE, database=database, seconds=CHECKPOINT_SECONDS)
     found: dict[int, list[Right]] = {}
-    for row in filter(None, said.split("\n")):
+    for row in filter(None, output.split("\n")):
         account, kind, schema, name, siblings, rights = json.loads(row)
         what = f"les {siblings} tables et vues" if siblings and not name else KINDS[kind]
         shown = "propriétaire" if rights.startswith("OWNER") else rights
@@ -155,7 +155,7 @@ def _rights(cluster: Cluster, leader: str, database: str) -> dict[int, list[Righ
 
 
 def _pooler_lines(cluster: Cluster) -> list[Line]:
-    """Return those of the first pooler that answers: PostgreSQL does not see its clients."""
+    """Return the hba rules of the first pooler that answers; PostgreSQL cannot see its clients."""
     for pooler in cluster.pgbouncer:
         try:
             text = engine.execute(cluster.topology.container(pooler), "cat", POOLER_HBA)
@@ -172,7 +172,7 @@ class _Sources:
     pooler: list[Line]
 
     def of(self, account: dict[str, Any], database: str) -> Iterator[str]:
-        """Yield from where an account enters a database, and by what proof."""
+        """Yield the addresses from which an account can connect to a database, with the method."""
         poolers = {f"{address}/32" for address in self.cluster.topology.pooler_addresses()}
         name, usable = account["name"], account["password"] and not account["expired"]
         found = [
@@ -182,7 +182,7 @@ class _Sources:
         ]
         admitted = [line for line in found if line.method != "reject"]
         entries = [quoting.entry(database, suffix) for suffix in quoting.ENTRIES]
-        # As citadelle.pgbouncer_lookup (config/postgresql/schema.sql.j2).
+        # citadelle.pgbouncer_lookup refuses these roles (config/postgresql/schema.sql.j2).
         refused = {"SUPERUSER", "REPLICATION", "BYPASSRLS"} & {*account["powers"]}
         pooled = [*hba_rules.ways(self.pooler, name, (), entries)] if usable else []
         if refused or not any(line.address in (*poolers, "all") for line in admitted):

@@ -1,4 +1,4 @@
-"""From where, and by what proof, a role enters a database, as an hba file says. Pure."""
+"""Parse an hba file, and find from where and by which method a role can connect to a database."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 ANYWHERE = ("all", "0.0.0.0/0")
-PROOFS = {
+METHODS = {
     "scram-sha-256": "mot de passe",
     "ldap": "annuaire",
     "cert": "certificat",
@@ -19,7 +19,7 @@ FIELD = re.compile(rf"(?:{NAME})(?:,(?:{NAME}))*")
 
 
 class Line(NamedTuple):
-    """One line; a name is in quotes unless it is a keyword, a group or a pattern."""
+    """One hba rule; a name is in quotes unless it is a keyword, a group or a pattern."""
 
     kind: str
     databases: list[str]
@@ -30,9 +30,9 @@ class Line(NamedTuple):
 
 
 def lines(text: str) -> list[Line]:
-    """Return those of a file of PostgreSQL's or of PgBouncer's.
+    """Parse the hba file of PostgreSQL or of PgBouncer.
 
-    Not from pg_hba_file_rules, where a role called ``all`` is the keyword.
+    pg_hba_file_rules would not do: it shows a role named ``all`` just like the keyword.
     """
     found = []
     for line in text.split("\n"):
@@ -41,7 +41,7 @@ def lines(text: str) -> list[Line]:
         fields = FIELD.findall(line)
         if fields[0] == "local":
             fields.insert(3, "")
-        # An include has two fields: it is shown as a line for all, not hidden.
+        # An include has only two fields. It is shown as a rule for everybody rather than hidden.
         kind, databases, users, address, method, *options = (
             fields if fields[4:] else ("host", "all", "all", line.strip(), "ligne non comprise")
         )
@@ -54,43 +54,45 @@ def lines(text: str) -> list[Line]:
 def ways(
     rules: Iterable[Line], role: str, groups: Collection[str], databases: Collection[str]
 ) -> Iterator[Line]:
-    """Yield the lines that let a role into one of the databases, and the refusals before them."""
+    """Yield the rules that admit a role to one of the databases, and the rejects before them."""
     closed: set[str] = set()
     refusals: list[Line] = []
     for line in rules:
-        way = "local" if line.kind == "local" else "tcp"
-        users = any(_names(word, role, groups) for word in line.users)
-        named = any(_database(word, one, role) for word in line.databases for one in databases)
-        if way in closed or not (users and named):
+        transport = "local" if line.kind == "local" else "tcp"
+        users = any(_matches_name(word, role, groups) for word in line.users)
+        named = any(
+            _matches_database(word, one, role) for word in line.databases for one in databases
+        )
+        if transport in closed or not (users and named):
             continue
         if line.method != "reject":
             yield from (*refusals, line)
             refusals.clear()
         if line.kind != "hostnossl" and line.address in ("", *ANYWHERE):
-            closed.add(way)
+            closed.add(transport)
         elif line.method == "reject" and line.kind != "hostnossl":
             refusals.append(line)
 
 
-def _names(word: str, name: str, groups: Collection[str] = ()) -> bool:
+def _matches_name(word: str, name: str, groups: Collection[str] = ()) -> bool:
     if word.startswith("+"):
         return word[1:] in (name, *groups)
     bare = word[1:-1].replace('""', '"') if word.startswith('"') else word
-    # A pattern may name anybody.
+    # A pattern is assumed to match any name.
     return word == "all" or bare == name or bare.startswith("/")
 
 
-def _database(word: str, name: str, role: str) -> bool:
+def _matches_database(word: str, name: str, role: str) -> bool:
     if word in ("replication", "sameuser", "samerole"):
         return word == "samerole" or (word, name) == ("sameuser", role)
-    return _names(word, name)
+    return _matches_name(word, name)
 
 
 def shown(line: Line) -> str:
-    """Return a line's place and proof, in French."""
-    places = {"": "socket du conteneur", **dict.fromkeys(ANYWHERE, "partout")}
-    place = places.get(line.address, f"réseau {line.address}")
+    """Describe a rule's source address and authentication method, in French."""
+    labels = {"": "socket du conteneur", **dict.fromkeys(ANYWHERE, "partout")}
+    source = labels.get(line.address, f"réseau {line.address}")
     if line.method == "reject":
-        return f"sauf {place}"
-    proof = PROOFS.get(line.method, line.method)
-    return f"{place} ({proof}{' et certificat' if line.certificate else ''})"
+        return f"sauf {source}"
+    proof = METHODS.get(line.method, line.method)
+    return f"{source} ({proof}{' et certificat' if line.certificate else ''})"

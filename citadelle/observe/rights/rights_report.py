@@ -1,4 +1,4 @@
-"""The review of rights as files: a page, JSON, and CSV for a spreadsheet."""
+"""Write the privilege review as an HTML page, as JSON, and as CSV for a spreadsheet."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ COLUMNS = (
     *("compte", "attributs", "groupes", "fin du mot de passe (UTC)"),
     *("base", "depuis", "objet", "schéma", "nom", "droits"),
 )
-# What a spreadsheet would not keep as it is: a formula, a number, a date, a truth value.
+# A spreadsheet would convert these values: formulas, numbers, dates and booleans.
 CONVERTED = re.compile(
     r"(?i)[\W\d]|(true|false|vrai|faux)\Z|(jan|f[eé][bv]|mar|a[pv]r|ma[iy]|ju[iln]|a[ou]|sep|oct"
     r"|nov|d[eé]c)[^\W\d]*[-./ ]*\d+\Z"
 )
-# One that is set to another separator begins a cell there.
+# A spreadsheet that is set to another separator would start a cell, and a formula, here.
 INNER_FORMULA = re.compile(r"(?<=[,;\t\r\n])(?=[\s\"]*[-=+@])")
 
 
 def write(folder: Path, cluster: str, node: str, accounts: Sequence[Account]) -> list[Path]:
-    """Write the three, and return the page and the CSV."""
+    """Write the review as HTML, JSON and CSV, and return the paths of the page and the CSV."""
     bases = {access.database for one in accounts for access in one.accesses}
     summary = f"{quantity(len(accounts), 'compte')}, {quantity(len(bases), 'base')}."
     head = pages.Head("revue des droits", datetime.now(UTC), None, summary, cluster)
@@ -40,14 +40,14 @@ def write(folder: Path, cluster: str, node: str, accounts: Sequence[Account]) ->
 
 
 def table(accounts: Sequence[Account]) -> bytes:
-    """Return the CSV that a French spreadsheet opens: semicolons, and UTF-8 with its mark."""
+    """Return the CSV in the form that a French spreadsheet opens: semicolons, UTF-8 with a BOM."""
     text = io.StringIO()
-    rows = ([*map(cell, row)] for row in (COLUMNS, *_rows(accounts)))
+    rows = ([*map(cell, row)] for row in (COLUMNS, *_csv_rows(accounts)))
     csv.writer(text, delimiter=";", quoting=csv.QUOTE_ALL).writerows(rows)
     return codecs.BOM_UTF8 + text.getvalue().encode()
 
 
-def _rows(accounts: Sequence[Account]) -> Iterator[tuple[str, ...]]:
+def _csv_rows(accounts: Sequence[Account]) -> Iterator[tuple[str, ...]]:
     for one in accounts:
         who = (one.name, ", ".join(one.powers), ", ".join(one.groups), one.until)
         if not one.accesses:
@@ -58,5 +58,5 @@ def _rows(accounts: Sequence[Account]) -> Iterator[tuple[str, ...]]:
 
 
 def cell(text: str) -> str:
-    """Return a text with an apostrophe before whatever a spreadsheet would compute or convert."""
+    """Put an apostrophe before anything that a spreadsheet would evaluate or convert."""
     return ("'" if CONVERTED.match(text) else "") + INNER_FORMULA.sub("'", text)

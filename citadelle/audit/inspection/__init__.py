@@ -1,0 +1,1 @@
+"""Helpers of the controls: they inspect containers, networks, volumes, listeners and versions."""

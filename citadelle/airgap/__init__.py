@@ -1,1 +1,1 @@
-"""Air gap: what an operator carries into a network without Internet."""
+"""Build the signed bundle, RPMs and wheels that install Citadelle on an air-gapped network."""

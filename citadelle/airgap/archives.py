@@ -1,4 +1,4 @@
-"""Tar files that depend on their content alone: no date, no owner, a fixed order."""
+"""Write tar files that depend only on their content, with a fixed order and no owner."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from citadelle.clients import engine
 from citadelle.deploy.secret_scan import GZIP, ZSTD
 
 _INDEX = "manifest.json"
-# How many links a layer's path may go through: docker save needs one.
-_LINKS = 8
+# The most symbolic links to follow to reach a layer; docker save needs only one.
+_MAX_LINKS = 8
 
 
 def _add(archive: tarfile.TarFile, name: str, size: int, content: IO[bytes], mode: int) -> None:
@@ -30,7 +30,7 @@ def _add(archive: tarfile.TarFile, name: str, size: int, content: IO[bytes], mod
 
 
 def pack(folder: Path, target: Path, name: str, moment: int) -> None:
-    """Write a folder as a tar file, below ``name``; ``moment`` dates every member."""
+    """Archive a folder under the top directory ``name``, with ``moment`` as every mtime."""
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as archive:
         for path in sorted(folder.rglob("*")):
             if not path.is_file():
@@ -43,16 +43,16 @@ def pack(folder: Path, target: Path, name: str, moment: int) -> None:
 
 
 def rewrite_images(saved: Path, target: Path) -> dict[str, str]:
-    """Rewrite what ``docker save`` wrote: each layer once, by its digest, in a fixed order.
+    """Rewrite a ``docker save`` archive with each layer once, named by digest, in a fixed order.
 
-    The engine dates the members, and orders images, and layers that several images share, as
-    a map iterates: two archives of the same images differ. ``docker load`` reads paths from
-    manifest.json, so any layout does. Configurations are kept byte for byte, and layers as the
-    configurations name them, uncompressed: either image store gives the same archive.
+    The engine timestamps the members, and writes images and shared layers in map iteration order,
+    so two archives of the same images differ. ``docker load`` reads its paths from manifest.json,
+    so any layout works. Configurations are kept byte for byte and layers are stored uncompressed,
+    under their diff IDs: both of Docker's image stores then give the same archive.
 
     Returns:
-        The digest of each image's configuration, by name. It is the same on every engine, which
-        the engine's own identifier is not: containerd's store gives that of a manifest.
+        The digest of each image's configuration, by image name. Unlike the engine's image ID, it
+        is the same on every engine: containerd's store uses the digest of a manifest as the ID.
 
     Raises:
         CitadelleError: the archive is not what ``docker save`` writes.
@@ -74,13 +74,13 @@ def rewrite_images(saved: Path, target: Path) -> dict[str, str]:
 
 
 def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile, scratch: Path) -> dict[str, str]:
-    images = json.loads(_read(old, _INDEX))
-    for image in images:
+    entries = json.loads(_read(old, _INDEX))
+    for image in entries:
         image["RepoTags"] = [*map(engine.images.short, image["RepoTags"])]
     identifiers: dict[str, str] = {}
     configurations: dict[str, bytes] = {}
     layers: dict[str, str] = {}
-    for image in sorted(images, key=lambda one: cast("list[str]", one["RepoTags"])):
+    for image in sorted(entries, key=lambda one: cast("list[str]", one["RepoTags"])):
         raw = _read(old, image["Config"])
         digests = _diff_ids(json.loads(raw))
         layers |= dict(zip(digests, image["Layers"], strict=True))
@@ -92,7 +92,7 @@ def _rewrite(old: tarfile.TarFile, new: tarfile.TarFile, scratch: Path) -> dict[
         _add(new, name, len(raw), io.BytesIO(raw), 0o644)
     for one, path in sorted(layers.items()):
         _add_layer(new, _layer(one), _content(old, _file(old, path)), scratch)
-    index = _index(images)
+    index = _index(entries)
     _add(new, _INDEX, len(index), io.BytesIO(index), 0o644)
     return identifiers
 
@@ -112,9 +112,9 @@ def _add_layer(new: tarfile.TarFile, name: str, layer: IO[bytes], scratch: Path)
         _add(new, name, size, layer, 0o644)
 
 
-def _index(images: Iterable[Mapping[str, Any]]) -> bytes:
-    """Return manifest.json: only what ``docker load`` reads, and what other engines ignore."""
-    rows = [{key: one[key] for key in ("Config", "RepoTags", "Layers")} for one in images]
+def _index(entries: Iterable[Mapping[str, Any]]) -> bytes:
+    """Return manifest.json with only the keys that ``docker load`` reads."""
+    rows = [{key: one[key] for key in ("Config", "RepoTags", "Layers")} for one in entries]
     return json.dumps(sorted(rows, key=lambda one: one["RepoTags"])).encode()
 
 
@@ -127,17 +127,17 @@ def _layer(digest: str) -> str:
 
 
 def _file(archive: tarfile.TarFile, path: str) -> tarfile.TarInfo:
-    """Return a member, through links: the old layout keeps a shared layer once."""
+    """Return a member, following symbolic links: the legacy layout links shared layers."""
     member = archive.getmember(path)
-    for _ in range(_LINKS):
+    for _ in range(_MAX_LINKS):
         if not member.issym():
             return member
-        member = archive.getmember(_beside(member))
+        member = archive.getmember(_link_target(member))
     raise ValueError(path)
 
 
-def _beside(link: tarfile.TarInfo) -> str:
-    """Return where a link of the archive leads; only ``../<folder>/layer.tar`` is known."""
+def _link_target(link: tarfile.TarInfo) -> str:
+    """Return the target of a symbolic link; only ``../<folder>/layer.tar`` is accepted."""
     up, _, rest = link.linkname.partition("/")
     if up != ".." or link.name.count("/") != 1:
         raise ValueError(f"{link.name} -> {link.linkname}")

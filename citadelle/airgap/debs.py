@@ -1,7 +1,8 @@
-"""Debian packages of the receiving host: Docker Engine, Compose, Python, with all they need.
+"""Download the Debian packages that the target host needs: Docker Engine, Compose and Python.
 
-apt chooses, fetches and checks signatures, with a state of its own: the machine's is neither
-read nor changed, and as nothing is installed in it, what is chosen goes on any host of the suite.
+apt resolves, downloads and verifies them with a private state directory, so this machine's state
+is neither read nor changed. That state lists no installed package, so the result includes every
+dependency and installs on any host of the suite.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from citadelle.deploy import debian
 from citadelle.model.settings import Settings
 
 CACHE = SITE / "build" / "airgap" / "cache" / "debian"
-# What ./bootstrap and `scripts/install_local_tools.sh --engine` ask apt for, by suite.
+# The packages that ./bootstrap and `scripts/install_local_tools.sh --engine` install, by suite.
 _COMMON = ("docker.io", "iptables", "ca-certificates", "mmdebstrap", "apparmor")
 _BESIDE_PODMAN = ("aardvark-dns", "catatonit", "nftables")
 _PYTHON = ("python3", "python3-venv")
@@ -33,28 +34,28 @@ WANTED = {
     "bookworm": (*_COMMON, *_PYTHON),
     "trixie": (*_COMMON, *_PYTHON, "docker-cli", "docker-compose", *_BESIDE_PODMAN),
 }
-# Debian 12 has no Compose v2: that script unpacks Debian 13's, a single static program. It lies
-# apart, out of reach of apt, whose dependencies it does not meet.
+# Debian 12 has no Compose v2, so that script unpacks Debian 13's, a single static binary. It is
+# kept out of the apt index, because Debian 12 cannot satisfy its declared dependencies.
 COMPOSE = ("trixie", "docker-compose")
 COMPOSE_PLACE = "bookworm/compose"
 _EMPTY = "rien"
-# A hundred megabytes over a slow line.
+# Long enough to download 100 MB over a slow link.
 _SECONDS = 1800
 _ERROR_LINES = 6
 
 
 @dataclass(frozen=True)
 class Package:
-    """A package as the signed index describes it; the file in the cache has apt's own name."""
+    """A package's stanza in the signed index, and the name of its file in apt's cache."""
 
     stanza: str
     cached: str
 
     def field(self, name: str) -> str:
-        """Return a field of the index.
+        """Return a field of the stanza.
 
         Raises:
-            CitadelleError: it has none: nothing would prove the file.
+            CitadelleError: the field is missing, so the file cannot be verified.
         """
         found = re.search(rf"^{name}: (.+)$", self.stanza, re.MULTILINE)
         if found is None:
@@ -63,36 +64,36 @@ class Package:
 
     @property
     def file(self) -> str:
-        """Return its name on a mirror, without the epoch, which no URL needs to quote."""
+        """Return the file name used by mirrors, which has no epoch and needs no URL quoting."""
         return Path(self.field("Filename")).name
 
     def is_at(self, path: Path) -> bool:
-        """Tell whether this very package is there."""
+        """Tell whether a file exists and has this package's SHA-256."""
         return path.is_file() and digest(path, "sha256") == self.field("SHA256")
 
     def listed(self) -> str:
-        """Return the stanza for an index beside the files."""
+        """Return the stanza for a flat repository, whose index is next to the files."""
         return re.sub(r"^Filename: .+$", f"Filename: ./{self.file}", self.stanza, flags=re.M)
 
 
 @dataclass(frozen=True)
 class Apt:
-    """apt with a private state, for one suite."""
+    """A runner of apt commands for one suite, with a private state directory."""
 
     suite: str
     folder: Path
 
     def prepare(self, settings: Settings) -> None:
-        """Lay the state out and read the indexes; what has not changed is not fetched again.
+        """Create the state directory and update the indexes that have changed.
 
         Raises:
-            CitadelleError: no apt, no mirror, or one whose signature is wrong.
+            CitadelleError: apt is missing, or the mirror is unreachable or has a bad signature.
         """
         with writing(self.folder):
             for name in ("lists/partial", "archives/partial", f"{_EMPTY}/partial"):
                 place = self.folder / name
                 place.mkdir(parents=True, exist_ok=True)
-                # apt fetches as this account, which must be able to write there.
+                # apt downloads as the _apt user, which needs write access.
                 with suppress(LookupError, PermissionError):
                     shutil.chown(place, "_apt")
             (self.folder / "status").write_text("")
@@ -101,20 +102,20 @@ class Apt:
         self.run("apt-get", "update", "--error-on=any")
 
     def packages(self, *names: str) -> list[Package]:
-        """Return packages and all that they need, sorted by name."""
-        # apt does not name what it has already: asked as if it had nothing.
-        nothing = f"--option=Dir::Cache::archives={self.folder / _EMPTY}"
-        uris = self.run("apt-get", nothing, "install", "--print-uris", "--yes", *names)
+        """Return these packages and all their dependencies, sorted by name."""
+        # --print-uris omits files that are already cached, so give apt an empty cache.
+        empty_cache = f"--option=Dir::Cache::archives={self.folder / _EMPTY}"
+        uris = self.run("apt-get", empty_cache, "install", "--print-uris", "--yes", *names)
         files = [line.split()[1] for line in uris.splitlines() if line.startswith("'")]
-        return self._described(files)
+        return self._describe(files)
 
     def alone(self, name: str) -> Package:
-        """Return one package without what it needs."""
+        """Return one package without its dependencies."""
         uri = self.run("apt-get", "download", "--print-uris", name)
-        return self._described([uri.split()[1]])[0]
+        return self._describe([uri.split()[1]])[0]
 
-    def _described(self, files: Sequence[str]) -> list[Package]:
-        by_name = {_wanted(file): file for file in files}
+    def _describe(self, files: Sequence[str]) -> list[Package]:
+        by_name = {_version_spec(file): file for file in files}
         stanzas = self.run("apt-cache", "show", *by_name).strip().split("\n\n")
         found = {}
         for stanza in stanzas:
@@ -124,10 +125,10 @@ class Apt:
         return [found[wanted] for wanted in sorted(by_name)]
 
     def fetch(self, found: Sequence[Package], *argv: str) -> None:
-        """Bring what is missing or spoilt, then check every digest.
+        """Download the packages that are missing or corrupt, then check every digest.
 
         Raises:
-            CitadelleError: unreachable, or different from what the index announces.
+            CitadelleError: the mirror is unreachable, or a file does not match the index.
         """
         archives = self.folder / "archives"
         missing = [one for one in found if not one.is_at(archives / one.cached)]
@@ -143,10 +144,10 @@ class Apt:
                 )
 
     def run(self, tool: str, *argv: str, cwd: Path | None = None) -> str:
-        """Run one of apt's commands in English on this state and return what it says.
+        """Run an apt command in the C locale on the private state, and return its output.
 
         Raises:
-            CitadelleError: it is not there, or fails.
+            CitadelleError: the command is missing, fails or times out.
         """
         command = shutil.which(tool)
         if command is None:
@@ -173,7 +174,7 @@ class Apt:
         return result.stdout
 
     def _options(self) -> Iterator[str]:
-        places = {
+        options = {
             "Dir::Etc::sourcelist": self.folder / "sources.list",
             "Dir::Etc::sourceparts": "-",
             "Dir::Etc::preferences": "-",
@@ -184,15 +185,15 @@ class Apt:
             "Dir::Cache::archives": self.folder / "archives",
             "APT::Install-Recommends": "false",
         }
-        for name, value in places.items():
+        for name, value in options.items():
             yield f"--option={name}={value}"
 
 
 def gather(folder: Path, settings: Settings, steps: Steps) -> None:
-    """Write each suite's packages and their index below a folder.
+    """Write the packages of each suite, with their index, under a folder.
 
     Raises:
-        CitadelleError: no apt here, no mirror, disk full.
+        CitadelleError: apt is missing, the mirror is unreachable, or the disk is full.
     """
     states = {suite: Apt(suite, CACHE / suite) for suite in WANTED}
     for suite, apt in states.items():
@@ -200,39 +201,39 @@ def gather(folder: Path, settings: Settings, steps: Steps) -> None:
             apt.prepare(settings)
             found = apt.packages(*WANTED[suite])
             apt.fetch(found, "install", "--download-only", *WANTED[suite])
-            _drop_others(apt, found)
-            _deliver(apt, found, folder / suite)
+            _prune_cache(apt, found)
+            _copy_packages(apt, found, folder / suite)
             index = "\n\n".join(one.listed() for one in found) + "\n"
             with writing(folder):
                 (folder / suite / "Packages").write_text(index, encoding="utf-8")
     suite, name = COMPOSE
     with steps.step("Compose v2 de Debian 13 pour Debian 12"):
-        _deliver(states[suite], [states[suite].alone(name)], folder / COMPOSE_PLACE)
+        _copy_packages(states[suite], [states[suite].alone(name)], folder / COMPOSE_PLACE)
 
 
-def _deliver(apt: Apt, found: Sequence[Package], target: Path) -> None:
+def _copy_packages(apt: Apt, found: Sequence[Package], target: Path) -> None:
     with writing(target):
         target.mkdir(parents=True)
         for one in found:
             shutil.copyfile(apt.folder / "archives" / one.cached, target / one.file)
 
 
-def _drop_others(apt: Apt, found: Sequence[Package]) -> None:
-    """Remove the packages of an earlier index."""
+def _prune_cache(apt: Apt, found: Sequence[Package]) -> None:
+    """Remove the cached packages that are no longer selected."""
     kept = {one.cached for one in found}
     for path in (apt.folder / "archives").glob("*.deb"):
         if path.name not in kept:
             path.unlink()
 
 
-def _wanted(file: str) -> str:
-    """Return ``name=version`` from apt's name of a file, ``name_version_arch.deb``."""
+def _version_spec(file: str) -> str:
+    """Convert apt's file name, ``name_version_arch.deb``, to ``name=version``."""
     name, version, _ = file.split("_")
     return f"{name}={unquote(version)}"
 
 
-def _failed(tool: str, said: str) -> CitadelleError:
-    lines = [line for line in said.strip().splitlines() if not line.startswith("W:")]
+def _failed(tool: str, stderr: str) -> CitadelleError:
+    lines = [line for line in stderr.strip().splitlines() if not line.startswith("W:")]
     tail = "\n".join(lines[-_ERROR_LINES:])
     return CitadelleError(
         f"{tool} a échoué (miroir joignable ? DEBIAN_MIRROR dans .env). Relancez : ce qui est là "

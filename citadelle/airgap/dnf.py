@@ -1,7 +1,6 @@
-"""dnf, rpmkeys and createrepo_c in a container: the same whatever the operator's distribution.
+"""Run dnf, rpmkeys and createrepo_c in a container, so that any distribution can fetch RPMs.
 
-What repositories say is read there, by a process that sees nothing of this machine but what it is
-given.
+Repository metadata is parsed inside the container, which sees only the paths mounted into it.
 """
 
 from __future__ import annotations
@@ -26,22 +25,22 @@ from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients.confined import WRITE_ANY, Bind, Confined, Tmpfs
 
 SOURCES = ROOT / "docker" / "dnf"
-# Indexes of another day: what has not changed on a mirror is not fetched again.
+# Repository metadata is cached between runs, and downloaded again only when it changes.
 CACHE = SITE / "build" / "airgap" / "dnf"
-# Half a gigabyte over a slow line; dnf itself gives up on a mirror that is silent.
+# Long enough for 500 MB over a slow link; dnf has its own timeout for an unresponsive mirror.
 _SECONDS = 6 * 3600
 
 
 def run(
     image: str, target: Target, depots: Depots, packages: Sequence[Wanted], folder: Path | None
 ) -> dict[str, Any]:
-    """Return what docker/dnf/fetch.py answers; the packages themselves go into the folder, if any.
+    """Run docker/dnf/fetch.py and return its answer; download the packages if given a folder.
 
     Raises:
-        CitadelleError: what, where and what to do next.
+        CitadelleError: the container fails, or the script reports an error.
     """
     CACHE.mkdir(parents=True, exist_ok=True)
-    asked = {
+    request = {
         **asdict(target),
         "repositories": [asdict(one) | {"login": _login(one)} for one in depots.repositories],
         "disabled_modules": depots.disabled_modules,
@@ -51,16 +50,16 @@ def run(
         "terminal": sys.stderr.isatty(),
     }
     with lock.held(CACHE.with_suffix(".lock"), "invoke airgap.rpms"):
-        # dnf's own locks, left by a killed container, name processes that are others in this one.
+        # A killed container leaves dnf's lock files, whose PIDs mean other processes in a new one.
         for stale in CACHE.glob("*_lock.pid"):
             stale.unlink()
-        said = _container(image, depots, folder).run(
+        output = _container(image, depots, folder).run(
             *("python3", "/usr/local/lib/citadelle/fetch.py"),
-            stdin=json.dumps(asked).encode(),
+            stdin=json.dumps(request).encode(),
             seconds=_SECONDS,
             aloud=True,
         )
-    answer: dict[str, Any] = json.loads(said)
+    answer: dict[str, Any] = json.loads(output)
     if "error" in answer:
         raise CitadelleError(answer["error"])
     return answer
@@ -69,13 +68,13 @@ def run(
 def _container(image: str, depots: Depots, folder: Path | None) -> Confined:
     return Confined(
         image,
-        network="host",  # a mirror or a proxy may listen on this machine alone
+        network="host",  # a mirror or a proxy may listen on the loopback interface only
         user=f"{os.getuid()}:{os.getgid()}",
         rights=WRITE_ANY,
         mounts=[
-            *(Bind(str(place), str(place)) for place in (CACHE, folder) if place),
-            *(Bind(str(place), str(place), read_only=True) for place in _local(depots)),
-            *_authorities(),
+            *(Bind(str(path), str(path)) for path in (CACHE, folder) if path),
+            *(Bind(str(path), str(path), read_only=True) for path in _local_paths(depots)),
+            *_ca_bundle(),
             *(Tmpfs(), Tmpfs("/var/tmp")),  # noqa: S108  # in the container
         ],
         environment={"HOME": Tmpfs().place},
@@ -85,7 +84,7 @@ def _container(image: str, depots: Depots, folder: Path | None) -> Confined:
 
 
 def _login(repository: Repository) -> tuple[str, str] | None:
-    """Return what ~/.netrc has for a company's mirror."""
+    """Return the user and password that ~/.netrc has for a repository's host, if any."""
     try:
         found = netrc.netrc().authenticators(urlsplit(repository.url).hostname or "")
     except FileNotFoundError:
@@ -95,18 +94,18 @@ def _login(repository: Repository) -> tuple[str, str] | None:
     return (found[0], found[2]) if found else None
 
 
-def _local(depots: Depots) -> Iterator[Path]:
-    """Return the places on this machine that file:// addresses name, each once."""
+def _local_paths(depots: Depots) -> Iterator[Path]:
+    """Yield the local paths of the file:// URLs, each once."""
     urls = [one.url for one in depots.repositories] + [one.source for one in depots.signers()]
     for url in dict.fromkeys(urls):
-        place = Path(unquote(urlsplit(url).path))
+        path = Path(unquote(urlsplit(url).path))
         if url.startswith("file:"):
-            if not place.exists():
+            if not path.exists():
                 raise CitadelleError(f"{url} : absent ; corrigez l'adresse dans depots.yml.")
-            yield place
+            yield path
 
 
-def _authorities() -> Iterator[Bind]:
+def _ca_bundle() -> Iterator[Bind]:
     authorities = ssl.get_default_verify_paths().cafile  # SSL_CERT_FILE, or the system's
     if authorities:
         yield Bind(authorities, "/etc/ssl/certs/ca-certificates.crt", read_only=True)

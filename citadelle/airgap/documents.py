@@ -1,4 +1,4 @@
-"""The YAML files of config/airgap/: read with their own mistakes told in French."""
+"""Read the YAML files of config/airgap/, and report their mistakes in French."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 
 
 class Node:
-    """A mapping of a YAML file and where it stands, for the messages."""
+    """A mapping in a YAML file, with its location for error messages."""
 
     def __init__(self, where: str, value: object, known: tuple[str, ...] | None = None) -> None:
         if not isinstance(value, dict):
@@ -25,14 +25,14 @@ class Node:
                 raise CitadelleError(f"{where} : clé inconnue « {key} »{_hint(key, known or ())}.")
 
     def node(self, key: str, known: tuple[str, ...] | None = None) -> Node:
-        """Return a mapping below this one, empty when absent."""
+        """Return a nested mapping, which is empty when the key is absent."""
         return Node(f"{self.where}, {key}", self.items.get(key, {}), known)
 
     def text(self, key: str, default: str | None = None) -> str:
-        """Return a text.
+        """Return a scalar value as a string.
 
         Raises:
-            CitadelleError: it is absent and has no default, or is no text.
+            CitadelleError: the key is absent and has no default, or is not a string or a number.
         """
         value = self.items.get(key, default)
         if isinstance(value, bool) or not isinstance(value, str | int | float):
@@ -40,7 +40,7 @@ class Node:
         return str(value)
 
     def flag(self, key: str, default: bool) -> bool:
-        """Return true or false; nothing else is taken for one of them."""
+        """Return a boolean; any other type is an error."""
         value = self.items.get(key, default)
         if not isinstance(value, bool):
             raise CitadelleError(f"{self.where} : « {key} » vaut true ou false, pas « {value} ».")
@@ -54,14 +54,14 @@ class Node:
         return value
 
     def texts(self, key: str) -> tuple[str, ...]:
-        """Return a list of texts, empty when absent."""
+        """Return a list of strings, which is empty when the key is absent."""
         value = self.items.get(key, [])
         if not isinstance(value, list):
             raise CitadelleError(f"{self.where} : « {key} » est une liste : [a, b].")
         return tuple(str(item) for item in value)
 
     def applies(self, target: Target) -> bool:
-        """Tell whether ``el`` and ``arch``, when given, name the target."""
+        """Tell whether the ``el`` and ``arch`` filters, when present, match the target."""
         releases, architectures = self.texts("el"), self.texts("arch")
         return (not releases or target.el in releases) and (
             not architectures or target.arch in architectures
@@ -69,7 +69,7 @@ class Node:
 
 
 def read(path: Path, known: tuple[str, ...]) -> Node:
-    """Return a file's content.
+    """Parse a YAML file whose top-level keys must be among ``known``.
 
     Raises:
         CitadelleError: it cannot be read, is not YAML, or has a key that is not known.
@@ -86,10 +86,10 @@ def read(path: Path, known: tuple[str, ...]) -> Node:
 
 
 def fill(template: str, values: dict[str, str], where: str) -> str:
-    """Replace each ``{name}``.
+    """Replace each ``{name}`` in a template with its value.
 
     Raises:
-        CitadelleError: a name that is not known.
+        CitadelleError: a variable is unknown.
     """
 
     def value(match: re.Match[str]) -> str:

@@ -1,4 +1,4 @@
-"""`invoke airgap.export`: everything that the other side needs, in one signed folder."""
+"""`invoke airgap.export`: build the signed bundle that installs Citadelle without a network."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DIST = SITE / "dist"
 
 @dataclass(frozen=True)
 class Request:
-    """What the operator asks for."""
+    """The options of an export."""
 
     cluster: Cluster
     parts: tuple[str, ...] = tuple(PARTS)
@@ -39,7 +39,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A finished bundle: where it is, what it holds, how long each part took in seconds."""
+    """A finished bundle, with the size of each part and the seconds that it took to build."""
 
     folder: Path
     signer: Signer
@@ -49,10 +49,10 @@ class Bundle:
 
 
 def requested(cluster: Cluster, to: str, only: str, tar: bool, key: str) -> Request:
-    """Return what a command line asks for; empty texts are the project's own choice.
+    """Build a request from the command's options; an empty option takes its default.
 
     Raises:
-        CitadelleError: a part that does not exist.
+        CitadelleError: ``only`` names an unknown part.
     """
     wanted = [one.strip() for one in only.split(",") if one.strip()]
     if unknown := sorted(set(wanted) - set(PARTS)):
@@ -67,35 +67,38 @@ def requested(cluster: Cluster, to: str, only: str, tar: bool, key: str) -> Requ
 
 
 def run(request: Request, steps: Steps) -> Bundle:
-    """Make every part, search them for secrets, sign, and only then give the bundle its name.
+    """Build each part, scan for secrets, sign, and only then give the bundle its final name.
 
     Raises:
-        CitadelleError: what, where and what to do next; nothing but ``.partial`` is left.
+        CitadelleError: a step failed; only ``.partial`` files are left behind.
     """
     parts.require(request.parts)
     origin = _origin()
     source.tools()
     signer = _signer(request)
-    making = _prepare(request, origin, steps)
+    build = _prepare(request, origin, steps)
     seconds = {}
-    for part, make in ((manifest.TOOLS, parts.tools), *((p, PARTS[p]) for p in request.parts)):
+    for part, make in (
+        (manifest.TOOLS, parts.write_tools),
+        *((p, PARTS[p]) for p in request.parts),
+    ):
         start = time.monotonic()
-        with room.told(making.folder / part):
-            make(making)
+        with room.told(build.folder / part):
+            make(build)
         seconds[part] = time.monotonic() - start
-    _search(request, making, signer)
-    with steps.step("Manifeste et signature"), room.told(making.folder):
-        sizes = manifest.write(making.folder, origin, signer, request.parts)
-        _set_modes(making.folder)
-    with steps.step("Mise en place"), room.told(making.folder):
-        _publish(making.folder, request, origin)
+    _scan_for_secrets(request, build, signer)
+    with steps.step("Manifeste et signature"), room.told(build.folder):
+        sizes = manifest.write(build.folder, origin, signer, request.parts)
+        _set_modes(build.folder)
+    with steps.step("Mise en place"), room.told(build.folder):
+        _publish(build.folder, request, origin)
     if "images" in request.parts:
         kept_images.remember(request.cluster, request.folder / origin.name)
     return Bundle(request.folder / origin.name, signer, sizes, origin, seconds)
 
 
 def _origin() -> Origin:
-    """Name it by its moment too: one commit gives other images each month."""
+    """Identify the bundle. Its name has the time too: one commit gives new images each month."""
     version, commit, now = source.version(), source.commit(), manifest.now()
     name = f"citadelle-{version}-{now:%Y%m%dT%H%M%SZ}-{short(commit).replace(':', '-')}"
     return Origin(f"{name}-{platform.machine()}", version, commit, now)
@@ -104,8 +107,8 @@ def _origin() -> Origin:
 def _signer(request: Request) -> Signer:
     if request.key is not None:
         return minisign.load(request.key)
-    signer, drawn = minisign.own()
-    if drawn:
+    signer, created = minisign.own()
+    if created:
         console.print(
             f"Clé de signature créée : {minisign.KEY} (0600). Sauvegardez-la : une autre clé "
             "obligerait l'autre côté à comparer une nouvelle empreinte."
@@ -114,41 +117,44 @@ def _signer(request: Request) -> Signer:
 
 
 def _prepare(request: Request, origin: Origin, steps: Steps) -> BundleBuild:
-    """Have images and Patroni's wheels built if a part needs them, and an empty folder."""
+    """Build the images and Patroni's wheels if a part needs them, and create an empty folder."""
     base = ""
     if "images" in request.parts:
         image_build.build(request.cluster, steps)
     if not {"images", "wheels"}.isdisjoint(request.parts):
         base = image_build.wheels(request.cluster, steps)
     folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"
-    making = BundleBuild(request.cluster.topology, base, platform.machine(), folder, steps)
-    # What an interrupted export left would count as taken.
+    build = BundleBuild(request.cluster.topology, base, platform.machine(), folder, steps)
+    # Delete the leftovers of an interrupted export first, or they would count as used space.
     with room.told(folder):
         shutil.rmtree(folder, ignore_errors=True)
-        room.require(parts.needs(making, request.parts, tar=request.tar))
+        room.require(parts.needs(build, request.parts, tar=request.tar))
         folder.mkdir(parents=True)
-    return making
+    return build
 
 
-def _search(request: Request, making: BundleBuild, signer: Signer) -> None:
-    with making.steps.step("Recherche de secrets"):
-        found = leaks.require_none(making.folder, leaks.needles(request.cluster, signer))
+def _scan_for_secrets(request: Request, build: BundleBuild, signer: Signer) -> None:
+    with build.steps.step("Recherche de secrets"):
+        found = leaks.require_none(build.folder, leaks.needles(request.cluster, signer))
     console.print(f"    {found.places} fichiers, {found.size / 1e6:.0f} Mo lus : aucun secret")
 
 
 def _set_modes(folder: Path) -> None:
-    """Give every file the mode that the manifest says, whatever this operator's umask."""
+    """Give every file the mode recorded in the manifest, whatever the operator's umask."""
     for path in (folder, *folder.rglob("*")):
         executable = path.is_dir() or os.access(path, os.X_OK)
         path.chmod(0o755 if executable else 0o644)
 
 
 def _publish(partial: Path, request: Request, origin: Origin) -> None:
-    """Name the bundle, once the disk has all; only one of the same moment is replaced."""
+    """Sync the bundle to disk and rename it; only a bundle with the same name is replaced."""
     target = request.folder / origin.name
-    archive, growing = request.folder / f"{origin.name}.tar", partial.with_suffix(".tar.partial")
+    archive, partial_archive = (
+        request.folder / f"{origin.name}.tar",
+        partial.with_suffix(".tar.partial"),
+    )
     if request.tar:
-        archives.pack(partial, growing, target.name, int(origin.created.timestamp()))
+        archives.pack(partial, partial_archive, target.name, int(origin.created.timestamp()))
     os.sync()
     old = partial.with_suffix(".old")
     shutil.rmtree(old, ignore_errors=True)
@@ -156,14 +162,14 @@ def _publish(partial: Path, request: Request, origin: Origin) -> None:
         target.rename(old)
     partial.rename(target)
     if request.tar:
-        growing.replace(archive)
+        partial_archive.replace(archive)
     else:
-        archive.unlink(missing_ok=True)  # of an earlier bundle: the two would differ
+        archive.unlink(missing_ok=True)  # an earlier bundle's archive would not match the folder
     shutil.rmtree(old, ignore_errors=True)
 
 
 def report(bundle: Bundle, steps: Steps) -> None:
-    """Print each part, the fingerprint, and what comes next."""
+    """Print the size of each part, the key's fingerprint and the operator's next steps."""
     grid = table("Parts", "Part", "Fichiers", "Mo", "Secondes", numbers=_NUMBERS)
     for part, size in bundle.sizes.items():
         seconds = bundle.seconds.get(part, 0)
@@ -173,18 +179,18 @@ def report(bundle: Bundle, steps: Steps) -> None:
     total = sum(seconds for _, seconds in steps.durations)
     grid.add_row("total", str(files), decimal(content / 1e6), decimal(total))
     console.print(grid)
-    for line in _next(bundle):
+    for line in _next_steps(bundle):
         console.print(line, soft_wrap=True)
 
 
 _NUMBERS = ("Fichiers", "Mo", "Secondes")
 
 
-def _next(bundle: Bundle) -> Sequence[str]:
+def _next_steps(bundle: Bundle) -> Sequence[str]:
     return (
         f"Bundle : {bundle.folder}",
         f"Empreinte de la clé : {bundle.signer.fingerprint}",
-        # Run before anything is verified: nothing in the bundle can vouch for them.
+        # These programs run before anything is verified, so the bundle cannot vouch for them.
         "SHA-256 des deux programmes :",
         *(f"  {digest(bundle.folder / name, 'sha256')}  {name}" for name in source.TOOLS),
         f"Date : {bundle.origin.moment}",

@@ -1,4 +1,8 @@
-"""The images as one archive, under names that belong to no cluster."""
+"""Write the reproducible tar files of a bundle: the container images, and the bundle itself.
+
+Members have a fixed order, no owner and no timestamp of their own. Images are saved under tags
+that are not specific to a cluster.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +20,21 @@ BASE = "base"
 
 
 def sources(topology: Topology, base: str) -> dict[str, str]:
-    """Return the name of each image on this machine, the base last."""
+    """Return the local name of each image by build stage, with the base image last."""
     return {stage: images.name(topology, stage) for stage in images.STAGES} | {BASE: base}
 
 
 def size(topology: Topology, base: str) -> int:
-    """Return at least the archive's size, in bytes: every image's own layers, and the base."""
-    *stages, bottom = map(images.size, sources(topology, base).values())
-    return bottom + sum(one - bottom for one in stages)
+    """Estimate the archive's size in bytes: the base image plus each image's own layers."""
+    *stages, base_size = map(images.size, sources(topology, base).values())
+    return base_size + sum(one - base_size for one in stages)
 
 
 def save(topology: Topology, base: str, folder: Path) -> None:
-    """Write the archive and the list of what it holds. The same images give the same bytes.
+    """Write the images' archive and its JSON listing. The same images give the same bytes.
 
     Raises:
-        CitadelleError: an image is missing, disk full.
+        CitadelleError: an image is missing, or the disk is full.
     """
     own = images.suffix(topology.settings)
     names = {stage: images.shipped(stage, own=own) for stage in sources(topology, base)}

@@ -1,4 +1,4 @@
-"""The repository, put together again from the installed package: there is no git to ask."""
+"""Rebuild the source tree from the installed package, where there is no git repository."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
 
-from citadelle.base import commit, files
+from citadelle.base import files
+from citadelle.base.commit import STAMP
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PACKAGE, ROOT
 
@@ -19,34 +20,34 @@ REINSTALL = "réinstallez le paquet (pip install --force-reinstall), puis relanc
 
 
 def archive() -> bytes:
-    """Return a tar file in a checkout's layout; the same wheel gives the same bytes.
+    """Return a reproducible tar file of the installed package, in the layout of a checkout.
 
     Raises:
-        CitadelleError: a file is not the one that was installed.
+        CitadelleError: a file has changed since it was installed.
     """
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as tar:
-        for name, data, mode in sorted(_files()):
+        for name, data, mode in sorted(_installed_files()):
             member = tarfile.TarInfo(name)
             member.size, member.mode = len(data), mode
             tar.addfile(member, io.BytesIO(data))
     return content.getvalue()
 
 
-def _files() -> Iterator[tuple[str, bytes, int]]:
-    for path, algorithm, recorded in _recorded():
+def _installed_files() -> Iterator[tuple[str, bytes, int]]:
+    for path, algorithm, recorded in _record_entries():
         data = path.read_bytes() if path.is_file() else None
-        if data is None or _digest(algorithm, data) != recorded:
+        if data is None or _record_digest(algorithm, data) != recorded:
             raise CitadelleError(f"{path} a changé depuis l'installation : {REINSTALL}.")
         top = ROOT if path.is_relative_to(ROOT) else PACKAGE.parent
-        if path.name != commit.STAMP:  # no file of the repository: the manifest says it
+        if path.name != STAMP:  # not a source file; the manifest records the commit
             yield path.relative_to(top).as_posix(), data, files.mode(path)
 
 
-def _recorded() -> Iterator[tuple[Path, str, str]]:
-    """Yield the package's files as the installer's RECORD has them, bytecode excepted.
+def _record_entries() -> Iterator[tuple[Path, str, str]]:
+    """Yield the path, hash algorithm and digest of each file in RECORD, except bytecode.
 
-    Not by ``Distribution.files``, which from Python 3.12 on hides those that are gone.
+    ``Distribution.files`` is not used because, since Python 3.12, it omits missing files.
     """
     found = metadata.distributions(name=PACKAGE.name, path=[str(PACKAGE.parent)])
     record = next((one.read_text("RECORD") for one in found), None)
@@ -58,5 +59,5 @@ def _recorded() -> Iterator[tuple[Path, str, str]]:
             yield PACKAGE.parent / name, algorithm, value
 
 
-def _digest(algorithm: str, data: bytes) -> str:
+def _record_digest(algorithm: str, data: bytes) -> str:
     return urlsafe_b64encode(hashlib.new(algorithm, data).digest()).decode().rstrip("=")

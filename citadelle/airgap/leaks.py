@@ -1,4 +1,4 @@
-"""Nothing secret leaves: every file of a bundle is searched before the bundle has its name."""
+"""Scan every file of a bundle for secrets before the bundle is published."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from citadelle.deploy import secret_scan
 from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 
-# Others' archives, compressed, each proven by its publisher's digest: no secret of ours.
+# Compressed third-party packages are not scanned: each matches its publisher's digest.
 OTHERS = (".whl", ".deb", ".rpm")
-# A PEM block with something in it; a program that writes such blocks holds the first line alone.
-_BLOCK = re.compile(rb"-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----[\r\n]+[A-Za-z0-9+/=]{32}")
-_LONGEST = 128  # bytes: more than the pattern matches
-# Private keys that everyone has, in Debian's own files: GnuTLS tests itself with them when it
-# starts (FIPS 140). The cluster's keys are searched there as everywhere.
-_PUBLIC_KEYS = ("images/images.tar:layers/*.tar:usr/lib/*/libgnutls.so.*",)
+# A PEM header followed by key data. Programs that write PEM files contain the header alone.
+_PEM_KEY = re.compile(rb"-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----[\r\n]+[A-Za-z0-9+/=]{32}")
+_OVERLAP = 128  # bytes kept between two chunks; longer than a match of _PEM_KEY
+# These Debian files embed well-known private keys, which GnuTLS uses for its FIPS 140 self-test.
+# They are still searched for the cluster's own keys.
+_WELL_KNOWN_KEYS = ("images/images.tar:layers/*.tar:usr/lib/*/libgnutls.so.*",)
 
 
 def needles(cluster: Cluster, signer: Signer) -> dict[bytes, str]:
-    """Return every form of what must not leave: secrets of ``.env``, private keys, this one."""
+    """Return every encoding of the ``.env`` secrets, the private keys and the signing key."""
     secret = signer.secret
-    # Not as raw bytes: grep takes a newline among them for the end of a needle.
+    # The raw bytes are left out: grep would end the pattern at any newline among them.
     signing = {*secret_scan.base64_forms(secret), secret.hex().encode()}
     return {
         **secret_scan.of_settings(cluster.settings),
@@ -37,14 +37,14 @@ def needles(cluster: Cluster, signer: Signer) -> dict[bytes, str]:
     }
 
 
-def require_none(folder: Path, what: Mapping[bytes, str]) -> secret_scan.Result:
-    """Search every file, archives' members by name; return how much was read.
+def require_none(folder: Path, patterns: Mapping[bytes, str]) -> secret_scan.Result:
+    """Scan every file, including the members of tar files, and return how much was read.
 
     Raises:
-        CitadelleError: naming what was found and where, never its value.
+        CitadelleError: a secret was found. The message gives its name and location, not its value.
     """
     blocks: list[str] = []
-    found = secret_scan.search(_noting_blocks(_everything(folder), blocks), what)
+    found = secret_scan.search(_flag_private_keys(_all_files(folder), blocks), patterns)
     faults = [*map(str, found.hits), *(f"clé privée trouvée dans {place}" for place in blocks)]
     if faults:
         raise CitadelleError(
@@ -54,15 +54,15 @@ def require_none(folder: Path, what: Mapping[bytes, str]) -> secret_scan.Result:
     return found
 
 
-def _everything(folder: Path) -> Iterator[Haystack]:
+def _all_files(folder: Path) -> Iterator[Haystack]:
     for path in sorted(folder.rglob("*")):
         if path.is_file() and path.suffix not in OTHERS:
             with path.open("rb") as file:
-                yield from _opened(path.relative_to(folder).as_posix(), file)
+                yield from _expand(path.relative_to(folder).as_posix(), file)
 
 
-def _opened(name: str, file: IO[bytes]) -> Iterator[Haystack]:
-    """Yield a file, or what a tar file holds, down to the files of an image's layers."""
+def _expand(name: str, file: IO[bytes]) -> Iterator[Haystack]:
+    """Yield a file, or each member of a tar file recursively, including image layers."""
     if not name.endswith(".tar"):
         yield name, secret_scan.plain(file)
         return
@@ -70,25 +70,25 @@ def _opened(name: str, file: IO[bytes]) -> Iterator[Haystack]:
         for member in archive:
             content = archive.extractfile(member) if member.isfile() else None
             if content is not None:
-                yield from _opened(f"{name}:{member.name}", content)
+                yield from _expand(f"{name}:{member.name}", content)
 
 
-def _noting_blocks(places: Iterable[Haystack], found: list[str]) -> Iterator[Haystack]:
+def _flag_private_keys(places: Iterable[Haystack], found: list[str]) -> Iterator[Haystack]:
     for place, content in places:
-        known = any(fnmatch(place, pattern) for pattern in _PUBLIC_KEYS)
+        known = any(fnmatch(place, pattern) for pattern in _WELL_KNOWN_KEYS)
         yield place, content if known else _watched(place, content, found)
 
 
 def _watched(place: str, content: Iterable[bytes], found: list[str]) -> Iterator[bytes]:
-    """Pass the blocks on; note the place once if a private key goes by, even across two."""
+    """Yield the chunks unchanged; record the file once if a private key is in or across them."""
     before = b""
     for block in content:
         if place not in found and _has_key(before + block):
             found.append(place)
-        before = (before + block)[-_LONGEST:]
+        before = (before + block)[-_OVERLAP:]
         yield block
 
 
 def _has_key(window: bytes) -> bool:
-    # The plain search is a hundred times faster than the pattern.
-    return b"PRIVATE KEY-----" in window and _BLOCK.search(window) is not None
+    # The substring search is a hundred times faster than the regular expression.
+    return b"PRIVATE KEY-----" in window and _PEM_KEY.search(window) is not None

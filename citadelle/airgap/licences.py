@@ -1,4 +1,4 @@
-"""Licence texts that travel with what they cover, and the names that an SBOM gives them."""
+"""Extract licence texts and licence names from wheels and container images."""
 
 from __future__ import annotations
 
@@ -14,52 +14,53 @@ from citadelle.airgap import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import streams
 
-# In a wheel's dist-info, or its licenses/ (PEP 639); older wheels have them at its top.
-_TEXT = re.compile(
+# Licence files are in dist-info/licenses/ (PEP 639), or directly in dist-info in older wheels.
+_LICENCE_FILE = re.compile(
     r"\.dist-info/(licen[cs]es/.+|(?:LICEN[CS]E|COPYING|NOTICE|AUTHORS)[^/]*)$", re.I
 )
-# The machine-readable copyright format of Debian (DEP-5): one short name per paragraph.
-_SHORT = re.compile(r"^License:[ \t]+(\S.*)$", re.MULTILINE)
+# Debian's machine-readable copyright format (DEP-5) has one short licence name per paragraph.
+_LICENCE_NAME = re.compile(r"^License:[ \t]+(\S.*)$", re.MULTILINE)
 _DOCS = "/usr/share/doc"
 
 
 def of_wheel(wheel: Path) -> dict[str, bytes]:
-    """Return the licence texts of a wheel by their place, ``<project>/<file>``."""
+    """Return the licence texts of a wheel, keyed by ``<project>/<file>``."""
     project = lock.identity(wheel)[0]
     with zipfile.ZipFile(wheel) as archive:
-        found = ((name, _TEXT.search(name)) for name in archive.namelist())
+        found = ((name, _LICENCE_FILE.search(name)) for name in archive.namelist())
         return {
-            f"{project}/{_safe(match.group(1))}": archive.read(name)
+            f"{project}/{_safe_path(match.group(1))}": archive.read(name)
             for name, match in found
             if match is not None and not name.endswith("/")
         }
 
 
 def metadata(wheel: Path) -> Message:
-    """Return a wheel's own description of itself."""
+    """Return the headers of a wheel's METADATA file."""
     with zipfile.ZipFile(wheel) as archive:
         name = next(n for n in archive.namelist() if n.endswith(".dist-info/METADATA"))
         return Parser().parsestr(archive.read(name).decode("utf-8", "replace"), headersonly=True)
 
 
-def names_of_wheel(about: Message) -> list[str]:
-    """Return the licences that a wheel declares: SPDX expression, classifiers, or a word."""
-    if expression := about.get("License-Expression"):
+def names_of_wheel(headers: Message) -> list[str]:
+    """Return a wheel's licences from its SPDX expression, classifiers or License field."""
+    if expression := headers.get("License-Expression"):
         return [expression]
-    classifiers = [str(one) for one in about.get_all("Classifier", [])]
+    classifiers = [str(one) for one in headers.get_all("Classifier", [])]
     found = [one.rpartition(" :: ")[2] for one in classifiers if one.startswith("License ::")]
-    return found or str(about.get("License", "")).strip().splitlines()[:1]
+    return found or str(headers.get("License", "")).strip().splitlines()[:1]
 
 
 def names_of_copyright(text: str) -> list[str]:
-    """Return the short names that a Debian copyright file gives, each once, in its order."""
-    return list(dict.fromkeys(one.strip() for one in _SHORT.findall(text)))
+    """Return the distinct short licence names of a Debian copyright file, in order."""
+    return list(dict.fromkeys(one.strip() for one in _LICENCE_NAME.findall(text)))
 
 
 def of_image(argv: Iterable[str]) -> dict[str, bytes]:
-    """Return the copyright file of each Debian package that an image holds.
+    """Return the copyright file of each Debian package in an image.
 
-    ``argv`` runs a command in the image. Packages of one source may share a file, by a link.
+    ``argv`` runs a shell script in the image. Links are followed, because packages built from one
+    source may share a file.
     """
     script = f"cd {_DOCS} && tar --create --dereference --hard-dereference --file=- */copyright"
     with streams.command([*argv, script]) as stream, tarfile.open(fileobj=stream, mode="r|") as tar:
@@ -73,15 +74,15 @@ def _copyright(tar: tarfile.TarFile, member: tarfile.TarInfo) -> Iterator[tuple[
 
 
 def write(folder: Path, texts: Mapping[str, bytes]) -> None:
-    """Write texts below a folder."""
-    for place, text in sorted(texts.items()):
-        target = folder / place
+    """Write licence texts under a folder, each at its relative path."""
+    for relative, text in sorted(texts.items()):
+        target = folder / relative
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(text)
 
 
-def _safe(place: str) -> str:
-    parts = PurePosixPath(place).parts
-    if ".." in parts or PurePosixPath(place).is_absolute():
-        raise CitadelleError(f"Roue au contenu suspect : {place}.")
+def _safe_path(relative: str) -> str:
+    parts = PurePosixPath(relative).parts
+    if ".." in parts or PurePosixPath(relative).is_absolute():
+        raise CitadelleError(f"Roue au contenu suspect : {relative}.")
     return "/".join(parts)

@@ -1,4 +1,4 @@
-"""A lock of requirements as pip reads it: exact versions, markers, digests."""
+"""Parse a pip lock file: pinned versions, environment markers and hashes."""
 
 from __future__ import annotations
 
@@ -16,35 +16,35 @@ from citadelle.base.files import digest
 
 @dataclass(frozen=True, order=True)
 class Pinned:
-    """One requirement of a lock, and the digests of the files that satisfy it."""
+    """A pinned requirement, with the SHA-256 of each file that satisfies it."""
 
     name: str
     version: str
     hashes: tuple[str, ...]
 
     def is_wheel(self, path: Path) -> bool:
-        """Tell whether a file is one of this requirement's, by name, version and digest."""
+        """Tell whether a wheel matches this requirement by name, version and digest."""
         name, version = identity(path)
         return (name, version) == (self.name, self.version) and (
             digest(path, "sha256") in self.hashes
         )
 
     def line(self, *hashes: str) -> str:
-        """Return the requirement, as pip reads it, with these digests only."""
+        """Format the requirement for pip, with only these hashes."""
         return "".join([f"{self.name}=={self.version}", *(f" --hash=sha256:{h}" for h in hashes)])
 
 
 def identity(wheel: Path) -> tuple[str, str]:
-    """Return the canonical name and version that a wheel's name says."""
+    """Return the canonical project name and the version from a wheel's file name."""
     name, version, _, _ = parse_wheel_filename(wheel.name)
     return str(name), str(version)
 
 
 def read(path: Path, python: str, machine: str) -> list[Pinned]:
-    """Return what a lock asks of CPython ``python`` (``3.12``) on Linux and one architecture.
+    """Return the requirements for CPython ``python`` (such as ``3.12``) on Linux and ``machine``.
 
-    pip evaluates markers for the Python that runs it, whatever ``--python-version`` says: the
-    lock is therefore sorted out here.
+    Markers are evaluated here because pip evaluates them for the interpreter that runs it,
+    whatever ``--python-version`` says.
 
     Raises:
         CitadelleError: the file cannot be read or is not a hashed lock.
@@ -67,7 +67,7 @@ def read(path: Path, python: str, machine: str) -> list[Pinned]:
 
 
 def _logical_lines(lines: Iterable[str]) -> Iterator[str]:
-    """Join what backslashes continue; leave comments out."""
+    """Drop comment lines and join backslash continuations."""
     text = "\n".join(line for line in lines if not line.lstrip().startswith("#"))
     yield from filter(None, (line.strip() for line in text.replace("\\\n", " ").splitlines()))
 

@@ -1,6 +1,6 @@
-"""MANIFEST.json: every file of a bundle with its digest; the signature covers this one file.
+"""Write and sign MANIFEST.json, which lists every file of a bundle with its digest.
 
-The format is told to operators in docs/airgap.md; ``scripts/airgap-verify`` reads it.
+Only this file is signed. docs/airgap.md documents its format; ``scripts/airgap-verify`` reads it.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from citadelle.base.files import digest
 
 FORMAT = 1
 NAME, SIGNATURE, PUBLIC = "MANIFEST.json", "MANIFEST.json.minisig", "citadelle.pub"
-# What the top-level files are for; a folder is a part of its own name, but for licences.
+# Top-level files form the "tools" part. Each folder is the part of the same name, except licences/.
 TOOLS = "tools"
 _PART_OF = {"licences": "sbom"}
-# Executable is all that a mode may say: the other side sets the owner.
+# A mode records only whether the file is executable; the target host sets the owner.
 _MODES = {True: "0755", False: "0644"}
 
 
@@ -38,7 +38,7 @@ class Entry:
 
 @dataclass(frozen=True)
 class Origin:
-    """What a bundle was made of, and when (UTC)."""
+    """The name of a bundle, its version and commit, and its creation time (UTC)."""
 
     name: str
     version: str
@@ -47,12 +47,12 @@ class Origin:
 
     @property
     def moment(self) -> str:
-        """Return the moment as it is written: the bundle's only timestamp."""
+        """Return the creation time in ISO 8601; it is the bundle's only timestamp."""
         return f"{self.created:%Y-%m-%dT%H:%M:%SZ}"
 
 
 def now() -> datetime:
-    """Return this moment, or the one that SOURCE_DATE_EPOCH gives (reproducible-builds.org).
+    """Return the current time, or SOURCE_DATE_EPOCH when it is set (reproducible-builds.org).
 
     Raises:
         CitadelleError: SOURCE_DATE_EPOCH is not a number of seconds.
@@ -72,16 +72,16 @@ def part_of(path: str) -> str:
 
 
 def entries(folder: Path) -> list[Entry]:
-    """Describe every file below a folder, the manifest and its signature aside.
+    """Describe every file under a folder, except the manifest and its signature.
 
     Raises:
-        CitadelleError: something else than a plain file, or an empty folder.
+        CitadelleError: the folder contains a link, a special file or an empty folder.
     """
     found = sorted(folder.rglob("*"))
     for path in found:
         _require_plain(path)
-    proofs = (folder / NAME, folder / SIGNATURE)
-    files = [path for path in found if path.is_file() and path not in proofs]
+    excluded = (folder / NAME, folder / SIGNATURE)
+    files = [path for path in found if path.is_file() and path not in excluded]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         digests = pool.map(lambda path: digest(path, "sha256"), files)
         return sorted(
@@ -102,7 +102,7 @@ def _require_plain(path: Path) -> None:
 
 
 def parts(found: Collection[Entry], wanted: Collection[str]) -> dict[str, dict[str, int]]:
-    """Return how many files and bytes each part has; a wanted part may have none."""
+    """Return the number of files and bytes in each part; a requested part may be empty."""
     sizes: dict[str, list[int]] = {part: [] for part in (TOOLS, *wanted)}
     for entry in found:
         sizes.setdefault(part_of(entry.path), []).append(entry.size)
@@ -112,7 +112,7 @@ def parts(found: Collection[Entry], wanted: Collection[str]) -> dict[str, dict[s
 def write(
     folder: Path, origin: Origin, signer: Signer, wanted: Collection[str]
 ) -> Mapping[str, Mapping[str, int]]:
-    """Write the public key, the manifest and its signature; return what ``parts`` says."""
+    """Write the public key, the manifest and its signature; return the size of each part."""
     (folder / PUBLIC).write_text(signer.public_file(), encoding="utf-8")
     found = entries(folder)
     counted = parts(found, wanted)

@@ -1,4 +1,4 @@
-"""The manual as a MkDocs site that opens from a folder, search included, with no network."""
+"""Build the manual as a MkDocs site that works offline from a folder, including its search."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from citadelle.base.workspace import ROOT
 
 THEME = ROOT / "docs" / "theme"
 HOME = "index.html"
-# The file of a relative link, without its anchor.
+# Matches the path of a relative Markdown link, without its anchor.
 _LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
 _ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
-# Any other file becomes a page: a browser would download it, or guess its encoding.
+# Other files are wrapped in a page, or a browser would download them or guess their encoding.
 _SHOWN_AS_IS = (".png", ".json")
 
 
@@ -30,7 +30,7 @@ def build(target: Path, root: Path = ROOT) -> None:
     """Write the site into a new folder; the same pages give the same bytes.
 
     Raises:
-        CitadelleError: the folder exists, or a link leads to no file or no heading.
+        CitadelleError: the folder exists, or a link points to a missing file or heading.
     """
     if target.exists():  # MkDocs would empty it
         raise CitadelleError(f"{target} existe déjà : supprimez-le, ou donnez un autre dossier.")
@@ -44,41 +44,43 @@ def build(target: Path, root: Path = ROOT) -> None:
 
 
 def _gather(root: Path, folder: Path) -> None:
-    """Copy the pages and every file that they lead to: MkDocs sees one folder only."""
+    """Copy the pages and every file that they link to, since MkDocs reads only one folder."""
     waiting = [f"docs/{page.name}" for page in (root / "docs").glob("*.md")]
     while waiting:
         name = waiting.pop()
-        copy = folder / _place(name)
-        # MkDocs tells of a missing file, with the page that links it.
+        copy = folder / _site_path(name)
+        # A missing file is skipped: MkDocs reports it, with the page that links to it.
         if copy.exists() or name.startswith(("../", "/")) or not (root / name).is_file():
             continue
         content = (root / name).read_bytes()
         if name.endswith(".md"):
-            waiting += [_linked(name, link) for link in _LINK.findall(content.decode())]
-            content = _relinked(name, content.decode()).encode()
+            waiting += [_resolve_link(name, link) for link in _LINK.findall(content.decode())]
+            content = _rewrite_links(name, content.decode()).encode()
         elif not name.endswith(_SHOWN_AS_IS):
             content = b"# `%b`\n\n````text\n%b\n````\n" % (name.encode(), content.rstrip())
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.write_bytes(content)
 
 
-def _place(name: str) -> str:
-    """Return where a file of the project goes; MkDocs skips names that begin with a dot."""
+def _site_path(name: str) -> str:
+    """Return the path of a project file in the site; MkDocs skips names that begin with a dot."""
     place = name.removeprefix("docs/") if name.startswith("docs/") else f"projet/{name.lstrip('.')}"
     return place if name.endswith((".md", *_SHOWN_AS_IS)) else f"{place}.md"
 
 
-def _linked(page: str, link: str) -> str:
+def _resolve_link(page: str, link: str) -> str:
     return posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
 
 
-def _relinked(page: str, text: str) -> str:
-    folder = posixpath.dirname(_place(page)) or "."
-    return _LINK.sub(lambda link: posixpath.relpath(_place(_linked(page, link[0])), folder), text)
+def _rewrite_links(page: str, text: str) -> str:
+    folder = posixpath.dirname(_site_path(page)) or "."
+    return _LINK.sub(
+        lambda link: posixpath.relpath(_site_path(_resolve_link(page, link[0])), folder), text
+    )
 
 
 def _render(pages: Path, target: Path) -> None:
-    # MkDocs logs each broken link, and raises only their number.
+    # MkDocs logs each broken link, but its exception gives only their number.
     warnings = logging.StreamHandler(io.StringIO())
     warnings.setLevel(logging.WARNING)
     logging.getLogger("mkdocs").addHandler(warnings)
@@ -95,11 +97,11 @@ def _render(pages: Path, target: Path) -> None:
             validation=dict.fromkeys(("anchors", "absolute_links", "unrecognized_links"), "warn"),
             strict=True,
         )
-        config.theme.static_templates.clear()  # the sitemap, which has the day's date
+        config.theme.static_templates.clear()  # drop the sitemap, which contains today's date
         mkdocs_build(config)
     except MkDocsException as error:
-        said = warnings.stream.getvalue().strip() or error
-        raise CitadelleError(f"Manuel non construit : corrigez docs/.\n{said}") from None
+        details = warnings.stream.getvalue().strip() or error
+        raise CitadelleError(f"Manuel non construit : corrigez docs/.\n{details}") from None
     finally:
         logging.getLogger("mkdocs").removeHandler(warnings)
 
@@ -114,7 +116,7 @@ def _menu(index: str) -> list[dict[str, list[dict[str, str]]]]:
 
 
 def _anchor(heading: str, separator: str) -> str:
-    """Return a heading's anchor as forges make it: the same links then work in both."""
+    """Return a heading's anchor as Git forges compute it, so that links work in both."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", separator)
 
 

@@ -1,7 +1,7 @@
-"""The operator's key pair, and signatures in minisign's format: ``minisign -V`` verifies them.
+"""Manage the operator's signing key, and write signatures that ``minisign -V`` can verify.
 
-The format (minisign(1), "Signature format"): an Ed25519 signature of the file's BLAKE2b-512,
-and a second one over the first and the trusted comment, so that the comment is proven too.
+A signature file (minisign(1), "Signature format") has an Ed25519 signature of the file's
+BLAKE2b-512, and a second one over the first and the trusted comment, to authenticate the comment.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from citadelle.base.workspace import SITE, Home
 
 KEY = Home(SITE).signing_key
 _PUBLIC, _PREHASHED = b"Ed", b"ED"
-# 128 bits: what two people read to each other, and what nobody can make a second key for.
+# 128 bits are short enough to read aloud, and too many to forge a key with the same fingerprint.
 _FINGERPRINT_DIGITS, _GROUP = 32, 4
 
 
 @dataclass(frozen=True)
 class Signer:
-    """A private key, and what the other side needs of it."""
+    """An Ed25519 private key, which gives signatures, a public key file and a fingerprint."""
 
     key: Ed25519PrivateKey
 
@@ -39,35 +39,35 @@ class Signer:
 
     @property
     def fingerprint(self) -> str:
-        """Return what is compared out of band: the start of the public key's SHA-256."""
+        """Return the start of the public key's SHA-256, which operators compare out of band."""
         digits = hashlib.sha256(self.public).hexdigest()[:_FINGERPRINT_DIGITS]
         return " ".join(digits[i : i + _GROUP] for i in range(0, len(digits), _GROUP))
 
     @property
     def secret(self) -> bytes:
-        """Return the 32 private bytes, for those who make sure that they are nowhere."""
+        """Return the 32 bytes of the private key, so that a bundle can be scanned for them."""
         return self.key.private_bytes_raw()
 
     def public_file(self) -> str:
-        """Return the public key's file."""
+        """Return the content of the public key file, in minisign's format."""
         return (
             f"untrusted comment: minisign public key {self._shown_identifier()}\n"
-            f"{_text(_PUBLIC + self._identifier() + self.public)}\n"
+            f"{_base64(_PUBLIC + self._identifier() + self.public)}\n"
         )
 
     def sign(self, content: bytes, trusted_comment: str) -> str:
-        """Return the signature file of ``content``; both comments fit on one line."""
+        """Return the signature file for ``content``; the comment must be a single line."""
         signature = self.key.sign(hashlib.blake2b(content).digest())
         over_both = self.key.sign(signature + trusted_comment.encode())
         return (
             f"untrusted comment: signature of key {self._shown_identifier()}\n"
-            f"{_text(_PREHASHED + self._identifier() + signature)}\n"
+            f"{_base64(_PREHASHED + self._identifier() + signature)}\n"
             f"trusted comment: {trusted_comment}\n"
-            f"{_text(over_both)}\n"
+            f"{_base64(over_both)}\n"
         )
 
     def _identifier(self) -> bytes:
-        """Return the 8 bytes that name the key: minisign draws them, here the key gives them."""
+        """Return the 8-byte key ID, derived from the key (minisign picks it at random)."""
         return hashlib.sha256(self.public).digest()[:8]
 
     def _shown_identifier(self) -> str:
@@ -75,10 +75,10 @@ class Signer:
 
 
 def load(path: Path) -> Signer:
-    """Return the key of a PEM file, PKCS #8 without a passphrase.
+    """Load an Ed25519 key from a PEM file in PKCS #8, without a passphrase.
 
     Raises:
-        CitadelleError: it cannot be read, or others than its owner can read it.
+        CitadelleError: the file is not such a key, or users other than its owner can access it.
     """
     advice = "donnez une clé Ed25519 en PEM sans phrase secrète, mode 0600"
     try:
@@ -94,7 +94,7 @@ def load(path: Path) -> Signer:
 
 
 def own(path: Path = KEY) -> tuple[Signer, bool]:
-    """Return the operator's key, drawn on first use, and whether it was.
+    """Return the operator's key, creating it on first use, and whether it was just created.
 
     Raises:
         CitadelleError: it cannot be read or written.
@@ -112,5 +112,5 @@ def own(path: Path = KEY) -> tuple[Signer, bool]:
     return signer, True
 
 
-def _text(raw: bytes) -> str:
+def _base64(raw: bytes) -> str:
     return b64encode(raw).decode()

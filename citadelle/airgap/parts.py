@@ -1,4 +1,4 @@
-"""The parts of a bundle, each written into a folder of its own below the growing bundle."""
+"""Build each part of a bundle into its own subfolder."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from citadelle.airgap import debs, imagefiles, licences, manual, room, sbom, source
-from citadelle.airgap import wheels as wheels_
+from citadelle.airgap import debs, imagefiles, licences, manual, room, sbom, source, wheels
 from citadelle.airgap.rpms import FOLDER as RPMS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -18,16 +17,16 @@ from citadelle.base.workspace import ROOT
 from citadelle.deploy import image_build
 from citadelle.model.topology import Topology
 
-# Roles whose image holds Patroni's wheels besides Debian packages.
+# The images that contain Patroni's wheels in addition to Debian packages.
 _WITH_PATRONI = ("pg", "tools")
-# Sizes seen in November 2026, rounded up, in bytes: to tell beforehand that a disk is too small.
+# Sizes in bytes for the free space check, measured in November 2026 and rounded up.
 _WHEELS, _DEBIAN, _SBOM, _SOURCES = 250_000_000, 270_000_000, 30_000_000, 20_000_000
 _MANUAL = 5_000_000
 
 
 @dataclass(frozen=True)
 class BundleBuild:
-    """A bundle being made: what of, and where it grows."""
+    """The inputs of a bundle that is being built, and its working folder."""
 
     topology: Topology
     base: str
@@ -36,85 +35,85 @@ class BundleBuild:
     steps: Steps
 
     def images(self) -> Mapping[str, str]:
-        """Return the name of each image on this machine."""
+        """Return the local name of each image, by build stage."""
         return imagefiles.sources(self.topology, self.base)
 
 
-def tools(making: BundleBuild) -> None:
-    """Write the two programs of the other side."""
+def write_tools(build: BundleBuild) -> None:
+    """Copy the airgap-verify and airgap-install scripts."""
     for path in source.tools():
-        shutil.copyfile(path, making.folder / path.name)
-        (making.folder / path.name).chmod(0o755)
+        shutil.copyfile(path, build.folder / path.name)
+        (build.folder / path.name).chmod(0o755)
 
 
-def repository(making: BundleBuild) -> None:
-    """Write the commit."""
-    with making.steps.step("Dépôt"):
-        source.archive(making.folder / "repository")
+def write_repository(build: BundleBuild) -> None:
+    """Write the source archive."""
+    with build.steps.step("Dépôt"):
+        source.archive(build.folder / "repository")
 
 
-def manual_(making: BundleBuild) -> None:
-    """Write the manual's site."""
-    with making.steps.step("Manuel"):
-        manual.build(making.folder / "manual")
+def write_manual(build: BundleBuild) -> None:
+    """Write the manual as a static site."""
+    with build.steps.step("Manuel"):
+        manual.build(build.folder / "manual")
 
 
-def wheels(making: BundleBuild) -> None:
-    """Write every Python's wheels."""
-    wheels_.gather(making.folder / "wheels", making.machine, making.steps)
+def write_wheels(build: BundleBuild) -> None:
+    """Write the wheels for every supported Python version."""
+    wheels.gather(build.folder / "wheels", build.machine, build.steps)
 
 
-def images_(making: BundleBuild) -> None:
+def write_images(build: BundleBuild) -> None:
     """Write the images' archive."""
-    with making.steps.step("Images"):
-        imagefiles.save(making.topology, making.base, making.folder / "images")
+    with build.steps.step("Images"):
+        imagefiles.save(build.topology, build.base, build.folder / "images")
 
 
-def debian(making: BundleBuild) -> None:
+def write_debs(build: BundleBuild) -> None:
     """Write the Debian packages."""
-    debs.gather(making.folder / "debian", making.topology.settings, making.steps)
+    debs.gather(build.folder / "debian", build.topology.settings, build.steps)
 
 
-def rpms(making: BundleBuild) -> None:
-    """Copy what ``invoke airgap.rpms`` has left: lists, and packages if they were fetched."""
+def copy_rpms(build: BundleBuild) -> None:
+    """Copy the output of ``invoke airgap.rpms``: its lists, and any packages that it downloaded."""
     if not any(RPMS.rglob("*.txt")):
         console.print(
             "  [yellow]![/] Pas de RPM : dist/rpms est vide. Pour des machines RHEL, lancez "
             "d'abord « invoke airgap.rpms --download »."
         )
         return
-    with making.steps.step("RPM"):
+    with build.steps.step("RPM"):
         unfinished = shutil.ignore_patterns("*.part")
-        shutil.copytree(RPMS, making.folder / "rpms", ignore=unfinished)
+        shutil.copytree(RPMS, build.folder / "rpms", ignore=unfinished)
 
 
-def inventory(making: BundleBuild) -> None:
+def write_sboms(build: BundleBuild) -> None:
     """Write the SBOMs and licences of the wheels and images that the bundle holds."""
-    packed = sorted(making.folder.glob("wheels/**/*.whl"))
-    listing = making.folder / "images" / imagefiles.LISTING
+    packed = sorted(build.folder.glob("wheels/**/*.whl"))
+    listing = build.folder / "images" / imagefiles.LISTING
     texts = {"LICENSE": (ROOT / "LICENSE").read_bytes()}
-    with making.steps.step("SBOM et licences"):
+    with build.steps.step("SBOM et licences"):
         if packed:
-            _write_sbom(making, "wheels", sbom.of_wheels(packed))
+            _write_cyclonedx(build, "wheels", sbom.of_wheels(packed))
             texts |= {f"python/{k}": v for w in packed for k, v in licences.of_wheel(w).items()}
         if listing.is_file():
-            found = list(_looks(making, json.loads(listing.read_text(encoding="utf-8"))))
-            _write_sbom(making, "images", _components(found))
-            _tell_unlicensed(set().union(*(one.unlicensed() for _, one in found)))
+            found = list(_inspect_images(build, json.loads(listing.read_text(encoding="utf-8"))))
+            _write_cyclonedx(build, "images", _components(found))
+            _warn_unlicensed(set().union(*(one.unlicensed() for _, one in found)))
             debian_texts = chain.from_iterable(one.texts.items() for _, one in found)
             texts |= {f"debian/{name}.txt": text for name, text in debian_texts}
-        licences.write(making.folder / "licences", texts)
+        licences.write(build.folder / "licences", texts)
 
 
-def _looks(
-    making: BundleBuild, listing: Mapping[str, Mapping[str, str]]
+def _inspect_images(
+    build: BundleBuild, listing: Mapping[str, Mapping[str, str]]
 ) -> Iterator[tuple[str, sbom.Image]]:
-    for stage, image in making.images().items():
+    for stage, image in build.images().items():
         row = listing[stage]
         yield stage, sbom.look(image, row["name"], row["id"])
 
 
-def _tell_unlicensed(packages: set[str]) -> None:
+def _warn_unlicensed(packages: set[str]) -> None:
     if packages:
         console.print(
             f"  [yellow]![/] {len(packages)} paquets Debian sans fichier de licence : "
@@ -130,32 +129,32 @@ def _components(found: list[tuple[str, sbom.Image]]) -> Iterator[sbom.Component]
         yield from (image.system, *image.packages)
 
 
-def _write_sbom(
-    making: BundleBuild, what: str, components: Iterator[sbom.Component] | list[sbom.Component]
+def _write_cyclonedx(
+    build: BundleBuild, what: str, components: Iterator[sbom.Component] | list[sbom.Component]
 ) -> None:
-    target = making.folder / "sbom" / f"{what}.cdx.json"
+    target = build.folder / "sbom" / f"{what}.cdx.json"
     target.parent.mkdir(exist_ok=True)
     text = sbom.document(components, f"citadelle-{what}", source.version(), source.dated())
     target.write_text(text, encoding="utf-8")
 
 
-# In the order in which they are made: the inventory reads what the others have written.
+# The parts are built in this order: the SBOM reads what the others have written.
 PARTS: Mapping[str, Callable[[BundleBuild], None]] = {
-    "repository": repository,
-    "manual": manual_,
-    "wheels": wheels,
-    "images": images_,
-    "debian": debian,
-    "rpms": rpms,
-    "sbom": inventory,
+    "repository": write_repository,
+    "manual": write_manual,
+    "wheels": write_wheels,
+    "images": write_images,
+    "debian": write_debs,
+    "rpms": copy_rpms,
+    "sbom": write_sboms,
 }
 
 
 def require(wanted: Collection[str]) -> None:
-    """Refuse an inventory of nothing.
+    """Refuse a selection that has an SBOM but nothing for it to describe.
 
     Raises:
-        CitadelleError: neither wheels nor images are wanted.
+        CitadelleError: ``sbom`` is requested without ``wheels`` or ``images``.
     """
     if "sbom" in wanted and {"wheels", "images"}.isdisjoint(wanted):
         raise CitadelleError(
@@ -164,15 +163,15 @@ def require(wanted: Collection[str]) -> None:
         )
 
 
-def needs(making: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
-    """Return the bytes that are to be written, by folder: the bundle, what is kept for the next."""
+def needs(build: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
+    """Return the bytes that an export will write to the bundle's folder and to each cache."""
     sizes = {"repository": _SOURCES, "wheels": _WHEELS, "debian": _DEBIAN, "sbom": _SBOM}
     sizes |= {"manual": _MANUAL, "rpms": room.taken(RPMS)}
     if "images" in wanted:
-        sizes["images"] = imagefiles.size(making.topology, making.base)
+        sizes["images"] = imagefiles.size(build.topology, build.base)
     total = sum(sizes[part] for part in wanted)
-    # Beside the archive of the images, for a while, what docker has saved; or the single file.
+    # Add the larger of the temporary output of `docker save` and the bundle's own tar file.
     total += max(total if tar else 0, sizes.get("images", 0))
-    kept = {"wheels": wheels_.CACHE, "debian": debs.CACHE}
-    missing = {kept[p]: max(0, sizes[p] - room.taken(kept[p])) for p in kept if p in wanted}
-    return {making.folder: total, **missing}
+    caches = {"wheels": wheels.CACHE, "debian": debs.CACHE}
+    missing = {caches[p]: max(0, sizes[p] - room.taken(caches[p])) for p in caches if p in wanted}
+    return {build.folder: total, **missing}

@@ -1,4 +1,8 @@
-"""The repositories that config/airgap/depots.yml names, for one target."""
+"""Load the RPM configuration of config/airgap/ for one target platform.
+
+depots.yml lists the repositories and their signing keys, and paquets.yml the packages of each role.
+Mistakes in either file are reported in French, with their location.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +18,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 
 FILE = ROOT / "config" / "airgap" / "depots.yml"
-# dnf's own default; the lowest number wins.
+# dnf's default repository priority; the lowest number wins.
 PRIORITY = 99
-_TOP = ("distribution", "variables", "modules_desactives", "cles", "depots")
-_REPOSITORY = (
+_TOP_KEYS = ("distribution", "variables", "modules_desactives", "cles", "depots")
+_REPOSITORY_KEYS = (
     *("url", "cle", "distribution", "el", "arch"),
     *("priorite", "gpgcheck", "repo_gpgcheck", "exclure"),
 )
@@ -25,7 +29,7 @@ _REPOSITORY = (
 
 @dataclass(frozen=True)
 class Key:
-    """A signing key: where it is read, and the fingerprints that alone are believed."""
+    """A signing key: its URL, and the only fingerprints that are trusted for it."""
 
     name: str
     source: str
@@ -34,7 +38,7 @@ class Key:
 
 @dataclass(frozen=True)
 class Repository:
-    """One RPM repository; ``url`` ends with a slash, ``key`` signs all that it holds."""
+    """An RPM repository; ``url`` ends with a slash, and ``key`` signs all of its content."""
 
     name: str
     url: str
@@ -47,30 +51,30 @@ class Repository:
 
 @dataclass(frozen=True)
 class Depots:
-    """What packages may come from."""
+    """The repositories of a target, and the dnf modules to disable."""
 
     repositories: tuple[Repository, ...]
     disabled_modules: tuple[str, ...]
 
     def signers(self) -> tuple[Key, ...]:
-        """Return each key that some repository is checked with, once."""
+        """Return the distinct signing keys of the repositories."""
         named = {one.key.name: one.key for one in self.repositories if one.key is not None}
         return tuple(named.values())
 
 
 def load(path: Path, target: Target) -> Depots:
-    """Return the repositories of a target.
+    """Return the repositories that depots.yml defines for a target.
 
     Raises:
-        CitadelleError: the file is wrong, an address is refused, or nothing is left.
+        CitadelleError: the file is invalid, a URL is unsafe, or no repository matches the target.
     """
-    top = documents.read(path, _TOP)
+    top = documents.read(path, _TOP_KEYS)
     values = _variables(top.node("variables"), target)
     distribution = top.text("distribution", "")
     keys = top.node("cles")
     found = []
     for name in top.node("depots").items:
-        node = top.node("depots").node(name, _REPOSITORY)
+        node = top.node("depots").node(name, _REPOSITORY_KEYS)
         if node.applies(target) and node.text("distribution", distribution) == distribution:
             found.append(_repository(name, node, keys, values, path.parent))
     if not found:
@@ -81,7 +85,7 @@ def load(path: Path, target: Target) -> Depots:
 
 
 def _variables(node: Node, target: Target) -> dict[str, str]:
-    """Return what may stand between braces; a variable may differ from one release to another."""
+    """Return the values of the ``{name}`` variables; a value may depend on the EL release."""
     values = target.values()
     for name, value in node.items.items():
         text = node.node(name).text(target.el) if isinstance(value, dict) else node.text(name)
@@ -105,7 +109,7 @@ def _repository(
 
 
 def _key(name: str, keys: Node, values: dict[str, str], folder: Path) -> Key:
-    """Return a key; a source that is no address is a file beside depots.yml."""
+    """Return a signing key; a source that is not a URL is a path relative to depots.yml."""
     if name not in keys.items:
         raise CitadelleError(f"{keys.where} : clé « {name} » absente ; ajoutez-la.")
     node = keys.node(name, ("source", "empreintes"))
@@ -114,19 +118,19 @@ def _key(name: str, keys: Node, values: dict[str, str], folder: Path) -> Key:
         _refuse_unsafe(node.where, source, gpgcheck=True)
     else:
         source = (folder / source).resolve().as_uri()
-    wanted = tuple(one.replace(" ", "").upper() for one in node.texts("empreintes"))
-    for fingerprint in wanted:
+    fingerprints = tuple(one.replace(" ", "").upper() for one in node.texts("empreintes"))
+    for fingerprint in fingerprints:
         if not re.fullmatch(r"[0-9A-F]{40}", fingerprint):
             raise CitadelleError(
                 f"{node.where} : empreinte « {fingerprint} » : 40 chiffres hexadécimaux attendus."
             )
-    if not wanted:
+    if not fingerprints:
         raise CitadelleError(f"{node.where} : « empreintes » est vide ; aucune clé n'est crue.")
-    return Key(name, source, wanted)
+    return Key(name, source, fingerprints)
 
 
 def _refuse_unsafe(where: str, url: str, gpgcheck: bool) -> None:
-    """Refuse what nothing would authenticate, and secrets that lists and logs would repeat."""
+    """Refuse a URL that nothing authenticates, or whose credentials would leak into lists."""
     parts = urlsplit(url)
     if parts.scheme not in ("https", "http", "file"):
         raise CitadelleError(f"{where} : {url} : https://, http:// ou file:// attendu.")

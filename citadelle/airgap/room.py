@@ -1,4 +1,4 @@
-"""Room on the disks: looked at before anything is written, and told when it runs out."""
+"""Check free disk space before an export, and explain write errors to the operator."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 
-# Manifest, index, file system overhead, in bytes.
+# Bytes reserved for the manifest, the indexes and file system overhead.
 MARGIN = 64 * 1024 * 1024
-# How other programs tell that a disk is full: pip, docker, apt.
+# The messages by which pip, docker and apt report a full disk.
 _FULL = re.compile(r"no space left|enough free space", re.IGNORECASE)
 
 
 def require(needs: Mapping[Path, int]) -> None:
-    """Refuse to start when what is to be written below some folders, in bytes, does not fit.
+    """Check that each file system has space for the bytes to write under its folders.
 
     Raises:
-        CitadelleError: how much is needed, how much is free, where.
+        CitadelleError: one is too small; the message gives the space needed and the space free.
     """
     by_disk: Counter[int] = Counter()
     places: dict[int, Path] = {}
@@ -42,7 +42,7 @@ def require(needs: Mapping[Path, int]) -> None:
 
 @contextmanager
 def writing(target: Path) -> Iterator[None]:
-    """Tell in French why a file cannot be written: no room, no right."""
+    """Turn an OSError, such as a full disk or a denied permission, into a French message."""
     try:
         yield
     except OSError as error:
@@ -56,7 +56,7 @@ def writing(target: Path) -> Iterator[None]:
 
 @contextmanager
 def told(target: Path) -> Iterator[None]:
-    """Tell in French that a disk got full, whoever saw it: this process or one that it ran."""
+    """Explain write errors, and also a full disk that a subprocess reported."""
     try:
         with writing(target):
             yield
@@ -70,5 +70,5 @@ def told(target: Path) -> Iterator[None]:
 
 
 def taken(folder: Path) -> int:
-    """Return the bytes of the files below a folder; none when it does not exist."""
+    """Return the total size in bytes of the files under a folder, or 0 if it does not exist."""
     return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())

@@ -1,4 +1,4 @@
-"""`invoke airgap.rpms`: the RPMs that a RHEL-family host needs, their addresses, and themselves."""
+"""`invoke airgap.rpms`: resolve the RPMs of a RHEL-family host, list them and download them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _HERE = "@ICI@"
 
 @dataclass(frozen=True)
 class Request:
-    """What the operator asks for, and where things are read and written."""
+    """The target platform, the two configuration files and the output folder."""
 
     target: Target
     depots: Path = repositories.FILE
@@ -30,33 +30,33 @@ class Request:
 
     @property
     def urls(self) -> Path:
-        """The addresses, one per line: ``wget --input-file`` reads them."""
+        """The file of package URLs, one per line, for ``wget --input-file``."""
         return self.folder / f"urls-{self.target.name}.txt"
 
     @property
     def listing(self) -> Path:
-        """The same with versions, sizes, digests, repositories and keys."""
+        """The JSON file that adds versions, sizes, digests, repositories and keys to the URLs."""
         return self.folder / f"urls-{self.target.name}.json"
 
     @property
     def repository(self) -> Path:
-        """Where ``download`` puts packages and their metadata."""
+        """The offline repository, where ``--download`` puts the packages and their metadata."""
         return self.folder / self.target.name
 
 
 @dataclass(frozen=True)
 class Resolution:
-    """What was chosen, as the listing has it; ``absent`` are optional packages that nobody has."""
+    """The packages that dnf selected; ``absent`` lists optional ones that no repository has."""
 
     packages: list[dict[str, Any]]
     absent: list[str]
 
 
 def requested(el: str, arch: str, pg: str, depots: str = "", to: str = "") -> Request:
-    """Return what a command line asks for; empty paths are the project's own.
+    """Build a request from the command's options; an empty path takes its default.
 
     Raises:
-        CitadelleError: a release, architecture or PostgreSQL version that is not known.
+        CitadelleError: the release, architecture or PostgreSQL version is unknown.
     """
     return Request(
         Target(el, arch, pg),
@@ -66,10 +66,10 @@ def requested(el: str, arch: str, pg: str, depots: str = "", to: str = "") -> Re
 
 
 def run(request: Request, image: str, *, fetch: bool) -> Resolution:
-    """Choose the packages, write their lists and, with ``fetch``, make the offline repository.
+    """Resolve the packages, write their lists and, with ``fetch``, build the offline repository.
 
     Raises:
-        CitadelleError: what, where and what to do next.
+        CitadelleError: the configuration is invalid, dnf fails, or a file cannot be written.
     """
     depots = repositories.load(request.depots, request.target)
     needs = wanted.load(request.packages, request.target)
@@ -97,7 +97,7 @@ def _warn_clear_text(depots: Depots) -> None:
 
 
 def _write_lists(request: Request, depots: Depots, found: Resolution) -> None:
-    keys = {one.name: _pinned(one) for one in depots.repositories}
+    keys = {one.name: _trusted_fingerprints(one) for one in depots.repositories}
     content = {
         "el": request.target.el,
         "arch": request.target.arch,
@@ -111,14 +111,14 @@ def _write_lists(request: Request, depots: Depots, found: Resolution) -> None:
     request.listing.write_text(text, encoding="utf-8")
 
 
-def _pinned(repository: Repository) -> list[str]:
+def _trusted_fingerprints(repository: Repository) -> list[str]:
     """Return the fingerprints that may have signed a repository's packages."""
     key = repository.key if repository.gpgcheck else None
     return list(key.fingerprints) if key is not None else []
 
 
 def _repo_file(target: Target, depots: Depots, found: Resolution, name: str) -> str:
-    """Return the .repo file; the place of the folder is filled in on the other side."""
+    """Return the .repo file, with a placeholder for the folder's path on the target host."""
     used = {one["repository"] for one in found.packages}
     unsigned = [one.name for one in depots.repositories if one.name in used and not one.gpgcheck]
     keys = "\n       ".join(f"file://{_HERE}/cles/RPM-GPG-KEY-{k.name}" for k in depots.signers())
@@ -143,7 +143,7 @@ gpgkey={keys}
 
 
 def report(request: Request, found: Resolution) -> None:
-    """Print what was chosen, by repository, and where it lies."""
+    """Print the number and size of the packages by repository, and the output paths."""
     grid = table("Paquets", "Dépôt", "Paquets", "Mo", numbers=("Paquets", "Mo"))
     sizes: Counter[str] = Counter()
     for one in found.packages:

@@ -1,7 +1,7 @@
-"""What a bundle is made of, as CycloneDX 1.6 (ECMA-424): the images' packages, the wheels.
+"""Describe a bundle's images and wheels in CycloneDX 1.6 (ECMA-424), and collect their licences.
 
-Serial numbers come from the content and the date is the commit's: the same inputs give the same
-file.
+The serial number is derived from the content and the date is that of the commit, so the same
+inputs give the same file.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from citadelle.deploy import packages
 from citadelle.deploy.packages import Package
 
 VERSION = "1.6"
-_SOURCE = ("aquasecurity:trivy:SrcName", "aquasecurity:trivy:SrcVersion")
+_TRIVY_SOURCE_PROPERTIES = ("aquasecurity:trivy:SrcName", "aquasecurity:trivy:SrcVersion")
 
 
 @dataclass(frozen=True, order=True)
 class Component:
-    """One thing that a bundle holds; ``reference`` is a package URL, or an image's name."""
+    """An SBOM component; ``reference`` is a package URL, or the name of an image or system."""
 
     reference: str
     kind: str
@@ -39,7 +39,7 @@ class Component:
     properties: Mapping[str, str] = field(default_factory=dict, compare=False)
 
     def row(self) -> dict[str, Any]:
-        """Return it as CycloneDX."""
+        """Return the component as a CycloneDX object."""
         row: dict[str, Any] = {"bom-ref": self.reference, "type": self.kind, "name": self.name}
         row["version"] = self.version
         if self.reference.startswith("pkg:"):
@@ -54,7 +54,7 @@ class Component:
 
 
 def document(components: Iterable[Component], about: str, version: str, moment: datetime) -> str:
-    """Return a CycloneDX file: components by reference, and what images are made of."""
+    """Return a CycloneDX document with the sorted components and the images' dependencies."""
     found = sorted({one.reference: one for one in components}.values())
     body: dict[str, Any] = {
         "components": [one.row() for one in found],
@@ -77,7 +77,7 @@ def document(components: Iterable[Component], about: str, version: str, moment: 
 
 
 def of_wheels(paths: Iterable[Path]) -> list[Component]:
-    """Describe wheels; those of one version for several Pythons are one component."""
+    """Describe wheels; builds of one version for several Pythons form a single component."""
     by_version: dict[tuple[str, str], list[Path]] = {}
     for path in sorted(paths):
         by_version.setdefault(lock.identity(path), []).append(path)
@@ -93,7 +93,7 @@ def _wheel(name: str, version: str, wheels: Sequence[Path]) -> Component:
 
 @dataclass(frozen=True)
 class Image:
-    """One image: its name in the bundle, its identifier, what is in it."""
+    """An image's name in the bundle, its ID, and its system, packages and licence texts."""
 
     name: str
     identifier: str
@@ -102,11 +102,11 @@ class Image:
     texts: Mapping[str, bytes]
 
     def unlicensed(self) -> set[str]:
-        """Return the packages whose copyright file is not there."""
+        """Return the packages that have no copyright file."""
         return {one.name for one in self.packages} - set(self.texts)
 
     def component(self, wheels: Iterable[Component] = ()) -> Component:
-        """Return the image itself; ``wheels`` are what it holds besides Debian packages."""
+        """Return the image as a component; ``wheels`` are its Python dependencies."""
         name, _, tag = self.name.rpartition(":")
         needs = tuple(one.reference for one in (self.system, *self.packages, *wheels))
         digests = (self.identifier.removeprefix("sha256:"),)
@@ -114,20 +114,20 @@ class Image:
 
 
 def look(image: str, name: str, identifier: str) -> Image:
-    """Ask an image for its packages and their copyright files; it gets no network.
+    """List an image's packages and copyright files, in a container without a network.
 
-    ``name`` is the one that it travels under.
+    ``image`` is its local name, and ``name`` its name in the bundle.
     """
     inside = Confined(image, user=65534)
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
     texts = licences.of_image(inside.command("sh", "-c"))
-    # Patroni's wheels are described by themselves, licences included.
+    # Patroni's wheels are described from their own metadata, which includes their licences.
     found = [package for package in packages.installed(image) if package.kind == "deb"]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)
 
 
 def _system(name: str, version: str) -> Component:
-    """Return the distribution, by which scanners choose the advisories to look into."""
+    """Return the distribution component, which scanners use to select security advisories."""
     return Component(f"{name}-{version}", "operating-system", name, version)
 
 
@@ -138,8 +138,8 @@ def _package(package: Package, system: Component, texts: Mapping[str, bytes]) ->
     properties = {}
     if source != (name, version):
         where += f"&upstream={quote('@'.join(source), safe='')}"
-        # Trivy does not look for it in the URL (its pkg/sbom/io/decode.go).
-        properties = dict(zip(_SOURCE, source, strict=True))
+        # Trivy does not read the source package from the URL (see its pkg/sbom/io/decode.go).
+        properties = dict(zip(_TRIVY_SOURCE_PROPERTIES, source, strict=True))
     reference = f"pkg:deb/{system.name}/{quote(name, safe='')}@{quote(version, safe='')}?{where}"
     declared = licences.names_of_copyright(texts.get(name, b"").decode("utf-8", "replace"))
     return Component(reference, "library", name, version, tuple(declared), properties=properties)

@@ -1,4 +1,4 @@
-"""The repository that travels: what is committed, or was installed, and nothing else."""
+"""Archive the project's source for a bundle: the git commit, or the installed package's files."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def version() -> str:
 
 
 def commit() -> str:
-    """Return the commit that is exported; of a package built from none, its files' digest.
+    """Return the exported commit, or a digest of a package that was not built from a clean one.
 
     Raises:
-        CitadelleError: not a git repository, or files that differ from the commit.
+        CitadelleError: this is not a git repository, or it has uncommitted changes.
     """
     if INSTALLED:
         digest, built = hashlib.sha256(installed.archive()).hexdigest(), release.current().commit
@@ -43,14 +43,14 @@ def commit() -> str:
 
 
 def dated() -> datetime:
-    """Return the commit's date, or the installation's."""
+    """Return the date of the commit, or that of the installation for an installed package."""
     if INSTALLED:
         return datetime.fromtimestamp(int((ROOT / "pyproject.toml").stat().st_mtime), UTC)
     return datetime.fromtimestamp(int(_git("log", "-1", "--format=%ct")), UTC)
 
 
 def tools() -> list[Path]:
-    """Return the programs of the other side.
+    """Return the paths of the scripts that verify and install a bundle.
 
     Raises:
         CitadelleError: one of them is missing.
@@ -66,12 +66,12 @@ def tools() -> list[Path]:
 
 
 def archive(folder: Path) -> None:
-    """Write the commit as a tar file; the same commit gives the same bytes."""
+    """Write the source as a tar file; the same commit gives the same bytes."""
     folder.mkdir(parents=True)
     if INSTALLED:
         (folder / ARCHIVE).write_bytes(installed.archive())
         return
-    # The operator's own umask for archives would be a difference.
+    # Override tar.umask, so that the operator's git configuration does not change the archive.
     _git("-c", "tar.umask=0022", "archive", "--format=tar", f"--output={folder / ARCHIVE}", "HEAD")
 
 

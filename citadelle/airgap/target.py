@@ -1,4 +1,4 @@
-"""What a set of RPMs is for: a RHEL-family major version, an architecture, a PostgreSQL major."""
+"""The target platform of a set of RPMs."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ ARCHITECTURES = ("x86_64", "aarch64")
 
 @dataclass(frozen=True)
 class Target:
-    """The hosts that will install the packages.
+    """A target platform: RHEL-family major version, architecture and PostgreSQL major version.
 
     Raises:
-        CitadelleError: a release, architecture or PostgreSQL version that is not known.
+        CitadelleError: the release, architecture or PostgreSQL version is unknown.
     """
 
     el: str
@@ -33,11 +33,11 @@ class Target:
 
     @property
     def name(self) -> str:
-        """Return what names its files and folders: ``el9-x86_64``."""
+        """Return the name used for its files and folders, such as ``el9-x86_64``."""
         return f"el{self.el}-{self.arch}"
 
     def values(self) -> dict[str, str]:
-        """Return what ``{el}``, ``{arch}`` and ``{pg}`` stand for in config/airgap/."""
+        """Return the values of ``{el}``, ``{arch}`` and ``{pg}`` in config/airgap/."""
         return {"el": self.el, "arch": self.arch, "pg": self.pg}
 
 

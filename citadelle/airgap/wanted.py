@@ -1,4 +1,4 @@
-"""The packages that config/airgap/paquets.yml asks for, by role."""
+"""Load the packages that config/airgap/paquets.yml lists for each role."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 
 FILE = ROOT / "config" / "airgap" / "paquets.yml"
-_ENTRY = ("paquet", "el", "arch", "facultatif")
+_PACKAGE_KEYS = ("paquet", "el", "arch", "facultatif")
 
 
 @dataclass(frozen=True)
 class Wanted:
-    """A package as one would ask dnf for it: ``etcd >= 3.5.30``."""
+    """A package specification in dnf's syntax, such as ``etcd >= 3.5.30``, and its role."""
 
     role: str
     package: str
@@ -25,10 +25,10 @@ class Wanted:
 
 
 def load(path: Path, target: Target) -> tuple[Wanted, ...]:
-    """Return what a target needs.
+    """Return the packages that paquets.yml lists for a target.
 
     Raises:
-        CitadelleError: the file is wrong, or asks for nothing.
+        CitadelleError: the file is invalid, or lists no package for the target.
     """
     roles = documents.read(path, ("roles",)).node("roles")
     found = []
@@ -37,7 +37,9 @@ def load(path: Path, target: Target) -> tuple[Wanted, ...]:
         if not isinstance(entries, list):
             raise CitadelleError(f"{where} : une liste de paquets est attendue.")
         for entry in entries:
-            node = Node(where, entry if isinstance(entry, dict) else {"paquet": entry}, _ENTRY)
+            node = Node(
+                where, entry if isinstance(entry, dict) else {"paquet": entry}, _PACKAGE_KEYS
+            )
             if node.applies(target):
                 package = documents.fill(node.text("paquet"), target.values(), where)
                 found.append(Wanted(role, package, node.flag("facultatif", False)))

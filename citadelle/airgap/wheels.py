@@ -1,7 +1,7 @@
-"""Wheels for Pythons that are not this one's: the project's environment, and Patroni's.
+"""Download the wheels of Citadelle and Patroni for each Python version of the target hosts.
 
-pip fetches and checks each digest against the lock; what is there already is checked again and
-kept. No sdist is ever run here: what has no wheel comes from the images' own build.
+pip checks each download against the lock file, and cached wheels are checked again before reuse.
+No sdist is ever built here: a project that publishes no wheel gets the one built for the images.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ from citadelle.model.cluster import Cluster
 CACHE = SITE / "build" / "airgap" / "cache" / "wheels"
 FOLDER = SITE / "dist" / "wheels"
 PROJECT = ROOT / "requirements.lock"
-# The Pythons of the hosts: RHEL 8 and 9 (3.11, 3.12), RHEL 10 (3.12), Debian 12 (3.11) and 13.
+# The target hosts run RHEL 8 or 9 (3.11, 3.12), RHEL 10 (3.12), Debian 12 (3.11) or Debian 13.
 PYTHONS = ("3.11", "3.12", "3.13")
-# Patroni without containers: RHEL's Pythons only. The images have their own wheels.
+# Patroni runs without containers only on RHEL's Python versions; the images have their own wheels.
 PATRONI_PYTHONS = ("3.11", "3.12")
-# The images' own wheels, built by their Python.
+# The folder of the images' wheels, which are built by the images' Python.
 IMAGES = "patroni"
 # RHEL 8, the oldest of these hosts, has glibc 2.28 (PEP 600).
 _GLIBC_MINORS = (28, 27, 26, 24, 17, 12, 5)
-# Fifty wheels over a slow line.
+# Long enough to download fifty wheels over a slow link.
 _SECONDS = 1800
 _ERROR_LINES = 6
 
 
 @dataclass(frozen=True)
 class Set:
-    """The wheels of one lock for one Python, and where they go in the bundle."""
+    """The wheels of one lock file for one Python version; ``place`` is their subfolder."""
 
     place: str
     python: str
@@ -53,7 +53,7 @@ class Set:
 
 
 def sets() -> list[Set]:
-    """Return every set of wheels but the images' own."""
+    """Return every set of wheels except that of the images."""
     project = [Set(f"py{one}", one, PROJECT, "requirements.lock") for one in PYTHONS]
     patroni = [
         Set(f"patroni-el/py{one}", one, images.LOCK, "requirements.txt") for one in PATRONI_PYTHONS
@@ -62,10 +62,10 @@ def sets() -> list[Set]:
 
 
 def run(cluster: Cluster, to: str, steps: Steps) -> Path:
-    """Write every set below a folder, ``dist/wheels`` if ``to`` is empty, and return it.
+    """Write every set under ``to`` (``dist/wheels`` if it is empty), and return that folder.
 
     Raises:
-        CitadelleError: no wheel for a Python, no network, disk full.
+        CitadelleError: a wheel is unavailable, the index is unreachable, or the disk is full.
     """
     folder = Path(to).expanduser().resolve() if to else FOLDER
     image_build.wheels(cluster, steps)
@@ -79,7 +79,7 @@ def run(cluster: Cluster, to: str, steps: Steps) -> Path:
 
 
 def report(folder: Path) -> None:
-    """Print what each set holds, and how to install one."""
+    """Print the number and size of the wheels in each set, and how to install a set."""
     grid = table("Roues", "Dossier", "Roues", "Mo", numbers=("Roues", "Mo"))
     for place in (*(one.place for one in sets()), IMAGES):
         found = list((folder / place).glob("*.whl"))
@@ -90,10 +90,10 @@ def report(folder: Path) -> None:
 
 
 def gather(folder: Path, machine: str, steps: Steps) -> None:
-    """Write every set and the images' wheels (``patroni/``), which must be built, below a folder.
+    """Write every set under a folder, and copy the images' prebuilt wheels to ``patroni/``.
 
     Raises:
-        CitadelleError: no wheel for a Python, no network, disk full.
+        CitadelleError: a wheel is unavailable, the index is unreachable, or the disk is full.
     """
     for one in sets():
         with steps.step(f"Roues {one.place}"):
@@ -107,18 +107,18 @@ def _gather(one: Set, target: Path, machine: str) -> None:
     cache = CACHE / machine / one.place
     with writing(cache):
         cache.mkdir(parents=True, exist_ok=True)
-        _drop_others(cache, wanted)
+        _prune_cache(cache, wanted)
         _copy_pure(cache, wanted)
         missing = [pinned for pinned in wanted if _find(cache, pinned) is None]
         if missing:
             _download(missing, cache, one.python, machine)
     with writing(target):
         target.mkdir(parents=True)
-        lines = [_deliver(cache, target, pinned) for pinned in wanted]
+        lines = [_copy_wheel(cache, target, pinned) for pinned in wanted]
         (target / one.listing).write_text("".join(lines), encoding="utf-8")
 
 
-def _deliver(cache: Path, target: Path, pinned: Pinned) -> str:
+def _copy_wheel(cache: Path, target: Path, pinned: Pinned) -> str:
     wheel = _find(cache, pinned)
     if wheel is None:
         raise CitadelleError(f"{pinned.name} {pinned.version} : roue reçue, mais pas la bonne.")
@@ -128,11 +128,11 @@ def _deliver(cache: Path, target: Path, pinned: Pinned) -> str:
 
 def _find(cache: Path, pinned: Pinned) -> Path | None:
     wheels = (path for path in cache.glob("*.whl") if lock.identity(path)[0] == pinned.name)
-    return next((path for path in wheels if _is_ours(path, pinned)), None)
+    return next((path for path in wheels if _is_trusted(path, pinned)), None)
 
 
-def _is_ours(path: Path, pinned: Pinned) -> bool:
-    """Tell whether a wheel is what the lock names, or was built from it for the images."""
+def _is_trusted(path: Path, pinned: Pinned) -> bool:
+    """Tell whether a wheel matches the lock file, or is the one built for the images."""
     return pinned.is_wheel(path) or _is_same(path, image_build.WHEELS / path.name)
 
 
@@ -140,8 +140,8 @@ def _is_same(path: Path, other: Path) -> bool:
     return other.is_file() and digest(path, "sha256") == digest(other, "sha256")
 
 
-def _drop_others(cache: Path, wanted: Iterable[Pinned]) -> None:
-    """Remove wheels of earlier locks, and what an interruption or a bad disk spoilt."""
+def _prune_cache(cache: Path, wanted: Iterable[Pinned]) -> None:
+    """Remove cached files that are outdated, incomplete or corrupt."""
     kept = {_find(cache, pinned) for pinned in wanted}
     for path in cache.iterdir():
         if path not in kept:
@@ -149,9 +149,9 @@ def _drop_others(cache: Path, wanted: Iterable[Pinned]) -> None:
 
 
 def _copy_pure(cache: Path, wanted: Iterable[Pinned]) -> None:
-    """Take what was built for the images from an sdist: it runs on any Python 3.
+    """Reuse the pure-Python wheels that were built from sdists for the images.
 
-    Their build has checked the sdist's digest against the same lock.
+    They run on any Python 3, and their build checked each sdist against the same lock file.
     """
     built = {lock.identity(path): path for path in image_build.WHEELS.glob("*-none-any.whl")}
     for pinned in wanted:
@@ -186,14 +186,14 @@ def _download(missing: Sequence[Pinned], cache: Path, python: str, machine: str)
 
 
 def platforms(machine: str) -> list[str]:
-    """Return the wheels' platforms that all of the hosts can load, best first (PEP 600)."""
+    """Return the platform tags that every target host supports, best first (PEP 600)."""
     names = [f"manylinux_2_{minor}_{machine}" for minor in _GLIBC_MINORS]
     legacy = ["manylinux2014", "manylinux2010", "manylinux1"]
     return [*names, *(f"{name}_{machine}" for name in legacy)]
 
 
-def _failed(said: str, python: str) -> CitadelleError:
-    lines = [line for line in said.strip().splitlines() if not line.startswith("WARNING")]
+def _failed(stderr: str, python: str) -> CitadelleError:
+    lines = [line for line in stderr.strip().splitlines() if not line.startswith("WARNING")]
     tail = "\n".join(lines[-_ERROR_LINES:])
     return CitadelleError(
         f"pip n'a pas obtenu les roues de Python {python} (proxy : HTTPS_PROXY, PIP_CERT ; miroir "

@@ -1,4 +1,9 @@
-"""`invoke wan`: what the options ask for, and what the operator is told."""
+"""`invoke wan`: slow down, cut or restore the link between sites, and report its state.
+
+The only state is an nftables table in each node's network namespace. Its comment describes the
+impairment, and it disappears with the namespace. A slow link is applied at both ends, each of
+which delays one direction; a cut is applied at one end and blocks both directions.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from citadelle.model.cluster import Cluster
 
 
 class Order(Enum):
-    """What is asked for besides a slow line."""
+    """An action of `invoke wan` other than slowing the link down."""
 
     SHOW = "show"
     CUT = "cut"
@@ -23,10 +28,10 @@ class Order(Enum):
 def wanted(  # noqa: PLR0913  # one argument per option
     latency: str, jitter: str, loss: str, rate: str, *, cut: bool, off: bool, site: str
 ) -> Link | Order:
-    """Return what a command line asks for.
+    """Return the link settings or the action that the command's options ask for.
 
     Raises:
-        CitadelleError: for options that contradict each other, or unreadable ones.
+        CitadelleError: the options are invalid or contradict each other.
     """
     slow = any((latency, jitter, loss, rate))
     if slow + cut + off > 1:
@@ -39,7 +44,7 @@ def wanted(  # noqa: PLR0913  # one argument per option
 
 
 def run(cluster: Cluster, asked: Link | Order, site: str = "") -> None:
-    """Do it, then tell what is in place."""
+    """Apply the link settings or the action, then print the state of the link."""
     steps = Steps()
     if isinstance(asked, Link):
         with steps.step(f"Lien entre centres : {asked}"):
@@ -54,7 +59,7 @@ def run(cluster: Cluster, asked: Link | Order, site: str = "") -> None:
 
 
 def show(state: State) -> None:
-    """Say what is in place, and where it is not as it should be."""
+    """Print the current impairment, and the nodes where it is not fully applied."""
     if state.placed is None:
         console.print("Rien en place : le lien entre centres est celui de la machine.")
         return

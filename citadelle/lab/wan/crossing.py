@@ -1,4 +1,4 @@
-"""Who talks to the other sites: what a slow or cut line concerns, node by node."""
+"""Find the nodes that communicate across sites, and build nftables rules for that traffic."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.networks import ATTACHED
 
-# Between machines; clients come by `front`, and do not live in a datacentre of ours.
+# The networks between nodes. `front` is left out, because clients belong to no site of the cluster.
 NETWORKS = ("dcs", "pg", "pool")
 TABLE = "inet citadelle_wan"
-# The mark and the priority (a class of tc) of a packet to be slowed: « c17 », for citadelle.
+# The firewall mark and the tc class of a packet to delay; "c17" stands for "citadelle".
 MARK = "0xc17"
 CLASS = "c17:1"
 
 
 @dataclass(frozen=True)
 class Crossing:
-    """A machine and those that it reaches only by the line between two sites."""
+    """A node, and the peers that it reaches over the link between sites."""
 
     node: str
     peers: tuple[str, ...]
 
 
 def sites(topology: Topology, site: str = "") -> tuple[str, ...]:
-    """Return the sites at whose end of the line rules are put: one, or all but the preferred.
+    """Return the sites whose link is impaired: the given one, or all but the preferred site.
 
     Raises:
-        CitadelleError: for a site that is none, or when there is no other than the preferred.
+        CitadelleError: the site is unknown, or the selected sites have no node.
     """
     known = topology.inventory.datacenters
     if site and site not in known:
@@ -46,14 +46,14 @@ def sites(topology: Topology, site: str = "") -> tuple[str, ...]:
 
 
 def ends(topology: Topology, chosen: Sequence[str]) -> list[Crossing]:
-    """Return the machines of these sites: a cut at one end is a cut."""
+    """Return the nodes of these sites only: dropping packets at one end cuts the link."""
     return [
         found for found in both_ends(topology, chosen) if topology.datacenter(found.node) in chosen
     ]
 
 
 def both_ends(topology: Topology, chosen: Sequence[str]) -> list[Crossing]:
-    """Return the machines at both ends: each slows one direction of each line down."""
+    """Return the nodes at both ends of the link, since each end delays only one direction."""
     found = (Crossing(node, _peers(topology, node, chosen)) for node in topology.nodes)
     return [crossing for crossing in found if crossing.peers]
 
@@ -74,20 +74,20 @@ def _networks(node: str) -> set[str]:
 
 
 def cut(topology: Topology, crossing: Crossing, comment: str) -> str:
-    """Drop what comes from the peers and what leaves for them; nobody is told."""
+    """Return rules that silently drop all packets to and from the peers."""
     peers = _addresses(topology, crossing)
     rules = [f"ip saddr {peers} drop"], [f"ip daddr {peers} drop"]
     return namespace.table(TABLE, *rules, comment)
 
 
 def marked(topology: Topology, crossing: Crossing, comment: str) -> str:
-    """Mark what comes from the peers, for the delay line."""
+    """Return rules that mark the packets from the peers for the delay line."""
     rules = [f"ip saddr {_addresses(topology, crossing)} meta mark set {MARK}"]
     return namespace.table(TABLE, rules, [], comment)
 
 
 def classed(topology: Topology, crossing: Crossing, comment: str) -> str:
-    """Put what leaves for the peers into the class of tc that netem slows down."""
+    """Return rules that put the packets to the peers in the tc class that netem delays."""
     rules = [f"ip daddr {_addresses(topology, crossing)} meta priority set {CLASS}"]
     return namespace.table(TABLE, [], rules, comment)
 

@@ -1,9 +1,4 @@
-"""A slow, lossy or cut line between the sites of the lab, and its end.
-
-Nothing is remembered outside: each machine's namespace holds a table of ours whose comment says
-what is in place, and loses it with the machine. Slow lines work at both ends, each on one
-direction; a cut at one end cuts both.
-"""
+"""Slow down, cut or restore the link between sites."""
 
 from __future__ import annotations
 
@@ -23,28 +18,28 @@ from citadelle.model.topology import Topology
 
 T = TypeVar("T")
 R = TypeVar("R")
-# Two slow cores: more containers at once only wait for each other.
-AT_ONCE = 4
+# On two slow cores, more helper containers at a time would only wait for each other.
+_WORKERS = 4
 CLEARED = namespace.cleared(TABLE)
 
 
 def cut(cluster: Cluster, site: str = "") -> Placed:
-    """Drop everything between a site (by default each but the preferred) and the others.
+    """Drop all traffic between a site (by default, each but the preferred one) and the others.
 
-    Replaces whatever was in place. Machines that do not run are left out.
+    This replaces any current impairment. Stopped nodes are skipped.
 
     Raises:
-        CitadelleError: for an unknown site, or when none of its machines runs.
+        CitadelleError: the site is unknown, or none of its nodes is running.
     """
     ends = crossing.ends(cluster.topology, crossing.sites(cluster.topology, site))
     alive = _running(cluster)
-    crossings = _present(cluster.topology, alive, ends)
+    crossings = _require_running(cluster.topology, alive, ends)
     image = namespace.image(cluster.topology)
-    before = _read(cluster.topology, image, alive)
+    before = _read_impairments(cluster.topology, image, alive)
     placed = Placed("cut", site)
 
     def drop(found: Crossing) -> None:
-        # One transaction: no packet passes between an old table and this one.
+        # The table is replaced in one transaction, so no packet gets through in between.
         _nft(
             cluster.topology,
             image,
@@ -52,32 +47,32 @@ def cut(cluster: Cluster, site: str = "") -> Placed:
             CLEARED + crossing.cut(cluster.topology, found, str(placed)),
         )
 
-    _each(drop, crossings)
+    _in_parallel(drop, crossings)
     _undo(cluster, image, before, keep={found.node for found in crossings})
     return placed
 
 
 def slow(cluster: Cluster, link: Link, site: str = "") -> Placed:
-    """Slow down each direction between a site (default: each but the preferred) and the others.
+    """Slow both directions between a site (by default, each but the preferred) and the others.
 
-    Replaces whatever was in place. By netem where the kernel has it, by delay lines elsewhere:
-    the result says which. Machines that do not run are left out.
+    This uses netem if the kernel has it and delay lines otherwise; the result says which. It
+    replaces any current impairment. Stopped nodes are skipped.
 
     Raises:
-        CitadelleError: for an unknown site, when no machine runs, or for want of an image.
+        CitadelleError: the site is unknown, no node is running, or an image is missing.
     """
     ends = crossing.both_ends(cluster.topology, crossing.sites(cluster.topology, site))
     alive = _running(cluster)
-    crossings = _present(cluster.topology, alive, ends)
+    crossings = _require_running(cluster.topology, alive, ends)
     image = namespace.image(cluster.topology)
-    kernel = netem.available(image)
-    if not kernel:
+    has_netem = netem.available(image)
+    if not has_netem:
         line.require(cluster.topology)
-    placed = Placed(NETEM if kernel else LINE, site, str(link))
-    _undo(cluster, image, _read(cluster.topology, image, alive))
+    placed = Placed(NETEM if has_netem else LINE, site, str(link))
+    _undo(cluster, image, _read_impairments(cluster.topology, image, alive))
 
     def delay(found: Crossing) -> None:
-        if kernel:
+        if has_netem:
             _nft(
                 cluster.topology,
                 image,
@@ -89,31 +84,37 @@ def slow(cluster: Cluster, link: Link, site: str = "") -> Placed:
             rules = crossing.marked(cluster.topology, found, str(placed))
             line.start(cluster, found.node, link, rules)
 
-    _each(delay, crossings)
+    _in_parallel(delay, crossings)
     return placed
 
 
 def off(cluster: Cluster) -> list[str]:
-    """Remove all of it, whatever is left of it; return the machines where something was."""
+    """Remove every impairment, even a partial one, and return the nodes that had one."""
     alive = _running(cluster)
     image = namespace.image(cluster.topology) if alive else ""
-    return _undo(cluster, image, _read(cluster.topology, image, alive))
+    return _undo(cluster, image, _read_impairments(cluster.topology, image, alive))
 
 
 def observe(cluster: Cluster) -> State:
-    """Return what each machine that runs has in place, and which delay lines are dead."""
+    """Return the impairment of each running node, and which delay lines are running."""
     alive = _running(cluster)
-    seen = _read(cluster.topology, namespace.image(cluster.topology), alive) if alive else {}
+    seen = (
+        _read_impairments(cluster.topology, namespace.image(cluster.topology), alive)
+        if alive
+        else {}
+    )
     return State(cluster.topology, seen, frozenset(line.running(cluster)))
 
 
-def _read(topology: Topology, image: str, nodes: Iterable[str]) -> dict[str, Placed | None]:
+def _read_impairments(
+    topology: Topology, image: str, nodes: Iterable[str]
+) -> dict[str, Placed | None]:
     def read(node: str) -> Placed | None:
         container = namespace.holder(topology, node)
         return Placed.read(namespace.run(container, image, "nft", "list", "ruleset", "inet"))
 
     wanted = sorted(nodes)
-    return dict(zip(wanted, _each(read, wanted), strict=True))
+    return dict(zip(wanted, _in_parallel(read, wanted), strict=True))
 
 
 def _undo(
@@ -122,9 +123,9 @@ def _undo(
     before: Mapping[str, Placed | None],
     keep: Collection[str] = (),
 ) -> list[str]:
-    """Restore these machines, the tables of ``keep`` excepted; return where there was something.
+    """Remove the impairments, except the tables of ``keep``; return the nodes that had one.
 
-    A line whose table is not there was interrupted while it was put in place.
+    A delay line without a table is left by an interrupted command, and is removed too.
     """
     lines = line.nodes(cluster)
     found = [node for node, placed in before.items() if placed or node in lines]
@@ -135,13 +136,13 @@ def _undo(
             netem.restore(cluster.topology, node, image, CLASS)
         _nft(cluster.topology, image, node, line.CLEARED + ("" if node in keep else CLEARED))
 
-    _each(restore, found)
+    _in_parallel(restore, found)
     line.remove(cluster)
     return sorted({*found, *lines})
 
 
 def _running(cluster: Cluster) -> set[str]:
-    """Return the machines that have a namespace now."""
+    """Return the nodes whose network namespace exists."""
     found = engine.containers.find(*owned(cluster, "container"))
     names = {c.name for c in found if c.running}
     return {
@@ -149,7 +150,7 @@ def _running(cluster: Cluster) -> set[str]:
     }
 
 
-def _present(topology: Topology, alive: set[str], wanted: list[Crossing]) -> list[Crossing]:
+def _require_running(topology: Topology, alive: set[str], wanted: list[Crossing]) -> list[Crossing]:
     found = [crossing for crossing in wanted if crossing.node in alive]
     if not found:
         raise CitadelleError(
@@ -164,7 +165,7 @@ def _nft(topology: Topology, image: str, node: str, text: str) -> None:
     namespace.run(container, image, "nft", "--file", "-", stdin=text)
 
 
-def _each(action: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    """Do it for all, a few at once; the first failure is raised once all have ended."""
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+def _in_parallel(action: Callable[[T], R], items: Iterable[T]) -> list[R]:
+    """Apply an action to the items in parallel; raise the first failure after the workers end."""
+    with ThreadPoolExecutor(_WORKERS) as pool:
         return list(pool.map(action, items))

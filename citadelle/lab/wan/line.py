@@ -1,8 +1,8 @@
-"""The delay line beside a machine: a side container in its network namespace.
+"""Manage the delay line: a sidecar container that delays a node's packets without netem.
 
-It lives as long as the operator wants it, at most as long as the cluster: `off`, `down` and
-`destroy` remove it by its labels. Dead, it lets everything through (``--queue-bypass``): a tool
-of the lab that fails must not cut a site. What it held is lost then, as on a line that breaks.
+`invoke wan --off`, `down` and `destroy` remove it by its labels. If it dies, packets pass undelayed
+(``--queue-bypass``), because a failing lab tool must not cut off a site. The packets that it was
+holding are lost, as on a link that breaks.
 """
 
 from __future__ import annotations
@@ -19,32 +19,32 @@ from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
-# iptables and not nft: a kernel may lack nft's own `queue` and have xt_NFQUEUE (the one that this
-# was written on). Nothing else of the cluster has rules in this table of the namespace.
+# The rule uses iptables because some kernels have xt_NFQUEUE but lack nft's `queue` statement.
+# Nothing else in the cluster has rules in the namespace's mangle table.
 CLEARED = namespace.cleared("ip mangle")
 QUEUE = (
     *("iptables", "--wait", "--table=mangle", "--append=INPUT", "--match=mark", f"--mark={MARK}"),
     *("--jump=NFQUEUE", "--queue-num=0", "--queue-bypass"),
 )
 BOUND = "/proc/net/netfilter/nfnetlink_queue"
-# Whose line it is: that of `invoke wan`, or a fault's (citadelle/lab/faults/cuts.py).
+# A delay line belongs to `invoke wan` or to an injected fault (citadelle/lab/faults/cuts.py).
 WAN, CHAOS = "wan", "chaos"
 OWNERS = (WAN, CHAOS)
 SUFFIX = "-line"
-# Python starts within a second; two slow cores start ten of them at once.
+# Python starts within a second, but two slow cores may have to start ten delay lines at once.
 READY_SECONDS = 60
 
 
 def name(topology: Topology, node: str) -> str:
-    """Return the engine's name of a machine's line."""
+    """Return the container name of a node's delay line."""
     return topology.container(f"{node}{SUFFIX}")
 
 
 def launch(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
-    """Start the container of a node's line; no packet goes through it yet."""
+    """Start the container of a node's delay line, without sending packets through it yet."""
     image = images.name(cluster.topology, "wan")
     network = f"container:{namespace.holder(cluster.topology, node)}"
-    # `docker exec` starts threads of its own in here, a dozen of them.
+    # The process limit allows for the dozen threads that `docker exec` starts in the container.
     line = replace(
         namespace.helper(image, network),
         memory_mb=256,
@@ -56,13 +56,13 @@ def launch(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
 
 
 def require(topology: Topology) -> None:
-    """Raise CitadelleError when the image is not there yet."""
+    """Raise CitadelleError if the delay line's image has not been built."""
     if "wan" in images.missing(topology):
         raise CitadelleError("L'image de la ligne à retard manque : lancez « invoke build ».")
 
 
 def start(cluster: Cluster, node: str, link: Link, rules: str, owner: str = WAN) -> None:
-    """Start a machine's line; ``rules`` (nft) mark what it delays, once it is ready."""
+    """Start a node's delay line, then load the nftables ``rules`` that mark its packets."""
     container = name(cluster.topology, node)
     launch(cluster, node, link, owner)
 
@@ -75,24 +75,24 @@ def start(cluster: Cluster, node: str, link: Link, rules: str, owner: str = WAN)
 
 
 def nodes(cluster: Cluster, owner: str = WAN) -> set[str]:
-    """Return the machines that have a line of this owner, alive or dead."""
-    return {_node(cluster.topology, container) for container in _all(cluster, owner)}
+    """Return the nodes that have a delay line of this owner, running or not."""
+    return {_node(cluster.topology, container) for container in _containers(cluster, owner)}
 
 
 def running(cluster: Cluster) -> set[str]:
-    """Return the machines whose line runs."""
-    found = engine.containers.find(*_all(cluster, WAN))
+    """Return the nodes whose `invoke wan` delay line is running."""
+    found = engine.containers.find(*_containers(cluster, WAN))
     return {_node(cluster.topology, c.name) for c in found if c.running}
 
 
 def remove(cluster: Cluster, owner: str = WAN) -> None:
-    """Remove every line of this owner, alive or dead."""
-    engine.containers.remove(*_all(cluster, owner))
+    """Remove every delay line of this owner, running or not."""
+    engine.containers.remove(*_containers(cluster, owner))
 
 
 def _node(topology: Topology, container: str) -> str:
     return topology.short(container).removesuffix(SUFFIX)
 
 
-def _all(cluster: Cluster, owner: str) -> list[str]:
+def _containers(cluster: Cluster, owner: str) -> list[str]:
     return owned(cluster, "container", line=owner)

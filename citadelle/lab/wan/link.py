@@ -1,4 +1,4 @@
-"""What a slow line is like, as an operator types it; nothing is touched by a wrong value."""
+"""Parse and validate the latency, jitter, loss and rate of an emulated link."""
 
 from __future__ import annotations
 
@@ -7,24 +7,25 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 
-# Each unit in that of the field: milliseconds, percent, bits per second (tc's own words).
+# Factors from tc's units to those of Link: milliseconds, percent and bits per second.
 DURATIONS = {"ms": 1.0, "s": 1000.0}
 SHARES = {"%": 1.0}
 RATES = {"kbit": 1e3, "mbit": 1e6, "gbit": 1e9}
 VALUE = re.compile(r"(\d+(?:[.,]\d+)?) *([a-z%]+)", re.IGNORECASE)
-# Beyond any line on Earth; a satellite is at 300 ms.
+# This exceeds any real link; a satellite link has 300 ms.
 MAX_LATENCY_MS = 5000.0
-# Below, TCP's first packet alone takes more than a second; above, no delay line follows.
+# Below the minimum, TCP's first packet takes over a second; above the maximum, no delay line
+# keeps up.
 MIN_RATE, MAX_RATE = 16e3, 10e9
 ALL_LOST = 100.0
 
 
 @dataclass(frozen=True)
 class Link:
-    """One direction of a line: what a packet waits, how likely it is lost, bits per second.
+    """The delay, packet loss and bandwidth of one direction of a link.
 
-    ``rate_bits`` 0 is no bound. The delay of a packet is ``latency_ms`` plus or minus
-    ``jitter_ms`` at most.
+    A ``rate_bits`` (per second) of 0 means no limit. A packet is delayed by ``latency_ms``, plus
+    or minus at most ``jitter_ms``.
     """
 
     latency_ms: float = 0.0
@@ -33,7 +34,7 @@ class Link:
     rate_bits: float = 0.0
 
     def __str__(self) -> str:
-        """Return it in the words of the command's options."""
+        """Format the link with the names and units of the command's options."""
         parts = [
             f"latency={self.latency_ms:g}ms" if self.latency_ms else "",
             f"jitter={self.jitter_ms:g}ms" if self.jitter_ms else "",
@@ -44,10 +45,10 @@ class Link:
 
 
 def parse(latency: str = "", jitter: str = "", loss: str = "", rate: str = "") -> Link:
-    """Return the line of a command's options, empty where the operator gave none.
+    """Build a link from the command's options; an option that was not given is an empty string.
 
     Raises:
-        CitadelleError: with every problem, one line each.
+        CitadelleError: some values are invalid; the message has one line for each.
     """
     problems: list[str] = []
     values = []

@@ -1,4 +1,4 @@
-"""A slow line by the kernel's own netem, on what a machine sends."""
+"""Delay a node's outgoing packets with the kernel's netem queueing discipline."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from citadelle.lab.wan.crossing import NETWORKS
 from citadelle.lab.wan.link import Link
 from citadelle.model.topology import Topology
 
-# What tc says of a kernel without netem.
+# tc prints this error when the kernel has no netem.
 ABSENT = "qdisc kind is unknown"
-# Packets that wait, as in the delay line (docker/wan/delay_line.py).
+# The queue length in packets, the same as in the delay line (docker/wan/delay_line.py).
 LIMIT = 20_000
-# The quantum that HTB would derive from such a rate is one that the kernel warns about.
+# The quantum is explicit because the kernel warns about the one that HTB derives from this rate.
 UNBOUND = "rate 32gbit quantum 60000"
 
 
 def handle(classid: str) -> str:
-    """Return the discipline that a class belongs to, as tc writes it."""
+    """Return the handle of the qdisc that a class belongs to, in tc's notation."""
     return f"{classid.partition(':')[0]}:"
 
 
 def options(link: Link) -> list[str]:
-    """Return the line in netem's words (tc-netem(8)); times in microseconds, whole numbers."""
+    """Return the tc-netem(8) arguments for a link, with times in whole microseconds."""
     argv = ["netem", "limit", str(LIMIT)]
     if link.latency_ms:
         argv += ["delay", f"{1000 * link.latency_ms:.0f}us", f"{1000 * link.jitter_ms:.0f}us"]
@@ -38,9 +38,9 @@ def options(link: Link) -> list[str]:
 
 
 def batch(devices: Iterable[str], link: Link, classid: str) -> str:
-    """Return what `tc -batch` reads: a class that netem slows down, everything else unshaped.
+    """Return a `tc -batch` script that delays one class with netem and leaves the rest unshaped.
 
-    HTB passes what has no class straight on; the class's own rate is beyond any interface's.
+    HTB sends unclassified packets directly, and the class's rate exceeds that of any interface.
     """
     lines = []
     for device in devices:
@@ -53,10 +53,10 @@ def batch(devices: Iterable[str], link: Link, classid: str) -> str:
 
 
 def available(image: str) -> bool:
-    """Tell whether the kernel has netem, in a namespace of nobody's."""
-    words = ("qdisc", "add", "dev", "lo", "root", "netem", "limit", "1")
+    """Tell whether the kernel has netem, by trying it in a throwaway network namespace."""
+    argv = ("qdisc", "add", "dev", "lo", "root", "netem", "limit", "1")
     try:
-        namespace.helper(image, "none").run("tc", *words)
+        namespace.helper(image, "none").run("tc", *argv)
     except CitadelleError as error:
         if ABSENT in str(error):
             return False
@@ -65,15 +65,15 @@ def available(image: str) -> bool:
 
 
 def slow(topology: Topology, node: str, image: str, link: Link, classid: str) -> None:
-    """Slow down what the node sends in a class (major:minor), on the machines' networks."""
+    """Delay the packets that a node sends in a class (major:minor) on the inter-node networks."""
     container = namespace.holder(topology, node)
-    said = namespace.run(container, image, "ip", "-json", "-4", "addr", "show")
-    commands = batch(devices(topology, said), link, classid)
+    output = namespace.run(container, image, "ip", "-json", "-4", "addr", "show")
+    commands = batch(devices(topology, output), link, classid)
     namespace.run(container, image, "tc", "-batch", "-", stdin=commands)
 
 
 def restore(topology: Topology, node: str, image: str, classid: str) -> None:
-    """Remove the class wherever it is."""
+    """Remove the class's root qdisc from every interface of the node."""
     container = namespace.holder(topology, node)
     shown = namespace.run(container, image, "tc", "-json", "qdisc", "show")
     ours = (row for row in json.loads(shown) if row["handle"] == handle(classid))
@@ -82,12 +82,12 @@ def restore(topology: Topology, node: str, image: str, classid: str) -> None:
         namespace.run(container, image, "tc", "-batch", "-", stdin="\n".join(lines) + "\n")
 
 
-def devices(topology: Topology, said: str) -> list[str]:
-    """Return the interfaces of these networks, from what `ip -json addr` says."""
+def devices(topology: Topology, output: str) -> list[str]:
+    """Return the interfaces on the inter-node networks, from the output of `ip -json addr`."""
     subnets = [topology.subnets[network] for network in NETWORKS]
     return [
         str(row["ifname"])
-        for row in json.loads(said)
+        for row in json.loads(output)
         for address in row["addr_info"]
         if any(_within(address["local"], subnet) for subnet in subnets)
     ]

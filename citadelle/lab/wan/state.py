@@ -1,4 +1,4 @@
-"""What is in place on the line between the sites, read back from each machine's namespace."""
+"""The state of the link between sites, read back from each node's network namespace."""
 
 from __future__ import annotations
 
@@ -20,24 +20,24 @@ TOOLS = {
 
 @dataclass(frozen=True)
 class Placed:
-    """What one command put in place: by which tool, for which site (empty: all), which line."""
+    """An applied impairment: its method, its site (empty for the default) and its link settings."""
 
     tool: str
     site: str = ""
     link: str = ""
 
     def __str__(self) -> str:
-        """Return the comment that the table in each namespace carries (128 bytes at most)."""
+        """Return the comment stored on the nftables table (128 bytes at most)."""
         return f"by={self.tool} site={self.site} {self.link}".rstrip()
 
     @classmethod
     def read(cls, ruleset: str) -> Placed | None:
-        """Return what `nft list ruleset` shows of ours, if anything."""
+        """Parse the impairment from the output of `nft list ruleset`; None if there is none."""
         found = COMMENT.search(ruleset)
         return cls(*found.groups()) if found else None
 
     def title(self, topology: Topology) -> str:
-        """Say it in French, as an operator reads it."""
+        """Describe the impairment to the operator, in French."""
         sites = ", ".join(crossing.sites(topology, self.site))
         if self.tool == CUT:
             return f"{sites} : coupé des autres centres, dans les deux sens."
@@ -46,7 +46,7 @@ class Placed:
 
 @dataclass(frozen=True)
 class State:
-    """What each machine that runs has in place, and the machines whose delay line lives."""
+    """The impairment found on each running node, and the nodes whose delay line is running."""
 
     topology: Topology
     seen: Mapping[str, Placed | None]
@@ -54,23 +54,27 @@ class State:
 
     @property
     def placed(self) -> Placed | None:
-        """What is in place; one of them if an interrupted command left several."""
+        """The current impairment, or the first one if an interrupted command left several."""
         return next((placed for placed in self.seen.values() if placed), None)
 
     def problems(self) -> list[str]:
-        """Return where it is missing, other than elsewhere, or dead; in French, one per machine."""
+        """Describe in French each node whose impairment is missing, different or not working."""
         placed = self.placed
         if placed is None:
             return []
-        return [problem for node in self._expected(placed) if (problem := self._of(node, placed))]
+        return [
+            problem
+            for node in self._expected_nodes(placed)
+            if (problem := self._problem(node, placed))
+        ]
 
-    def _expected(self, placed: Placed) -> list[str]:
+    def _expected_nodes(self, placed: Placed) -> list[str]:
         chosen = crossing.sites(self.topology, placed.site)
         both = crossing.ends if placed.tool == CUT else crossing.both_ends
         wanted = {found.node for found in both(self.topology, chosen)}
         return [n for n in self.topology.nodes if n in wanted or self.seen.get(n)]
 
-    def _of(self, node: str, placed: Placed) -> str:
+    def _problem(self, node: str, placed: Placed) -> str:
         if node not in self.seen:
             return f"{node} : arrêté"
         if (found := self.seen[node]) is None:

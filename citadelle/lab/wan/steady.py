@@ -1,4 +1,7 @@
-"""Do the timers hold over a slow line? Leaders, timelines and lags watched under a light load."""
+"""Check that the cluster stays stable over a slow link, under a light load.
+
+The run counts etcd elections and samples the leader, its timeline and the replication lag.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,9 @@ from citadelle.lab.wan import lab
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 
-# How often everybody is asked; Patroni itself looks every `loop_wait`.
+# The interval between samples; Patroni itself checks every `loop_wait`.
 PERIOD_SECONDS = 5.0
-# An application at rest: what is tested are the timers, not the throughput.
+# The load is light because the run tests the timeouts, not the throughput.
 THREADS, WRITES_PER_SECOND = 2, 20.0
 # `replay_lag` is NULL once a standby has replayed everything and nothing new came (manual, 27.2.4).
 LAG = """
@@ -40,7 +43,7 @@ FROM pg_stat_replication WHERE state = 'streaming';"""
 
 @dataclass(frozen=True)
 class Sample:
-    """What was seen ``at`` seconds after the start; lags by node, in bytes and in seconds."""
+    """The cluster ``at`` seconds after the start; ``lags`` has bytes and seconds by replica."""
 
     at: float
     leader: str | None
@@ -50,9 +53,10 @@ class Sample:
 
 @dataclass(frozen=True)
 class Steady:
-    """A run: elections that each etcd member saw during it (None: silent), samples, the load.
+    """The result of a run: the etcd elections, the samples and the result of the load.
 
-    ``line`` is what was wrong with the slow line at the end, in French, by machine.
+    ``elections`` has the count seen by each etcd member, or None if it did not answer. ``line``
+    describes in French the nodes where the slow link was not working at the end.
     """
 
     title: str
@@ -63,7 +67,7 @@ class Steady:
     line: tuple[str, ...] = ()
 
     def problems(self) -> list[str]:
-        """Return, in French, what did not hold; empty when everything did."""
+        """Describe in French each sign of instability; the list is empty for a stable run."""
         found = [
             f"etcd, vu de {n} : {count} élections" for n, count in self.elections.items() if count
         ]
@@ -87,15 +91,15 @@ class Steady:
         return sorted({sample.timeline for sample in self.samples if sample.timeline})
 
     def lags(self, node: str) -> list[tuple[int, float]]:
-        """Return each lag seen of a replica, in bytes and seconds."""
+        """Return every sampled lag of a replica, in bytes and seconds."""
         return [sample.lags[node] for sample in self.samples if node in sample.lags]
 
 
 def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
-    """Slow the line down, load and watch for so long, and restore the line whatever happens.
+    """Slow the link down, sample the cluster under load for ``seconds``, then restore the link.
 
     Raises:
-        CitadelleError: when a line is in place already, or the cluster takes no write.
+        CitadelleError: the link is already impaired, or the cluster accepts no writes.
     """
     if lab.observe(cluster).placed:
         raise CitadelleError("Un lien est déjà ralenti ou coupé : « invoke wan --off » d'abord.")
@@ -106,7 +110,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
             placed = lab.slow(cluster, link)
             console.print(placed.title(cluster.topology))
             with running(cluster, plan) as load:
-                samples = tuple(_watch(cluster, load))
+                samples = tuple(_sample(cluster, load))
             line = tuple(lab.observe(cluster).problems())
         finally:
             with uninterrupted():
@@ -117,7 +121,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
     return Steady(placed.title(cluster.topology), remotes, changes, samples, load.result, line)
 
 
-def _watch(cluster: Cluster, load: Load) -> Iterable[Sample]:
+def _sample(cluster: Cluster, load: Load) -> Iterable[Sample]:
     patroni, start = Patroni(cluster), time.monotonic()
     while not load.wait(PERIOD_SECONDS):
         console.print(live.line(load.snapshot()))
@@ -128,15 +132,16 @@ def _watch(cluster: Cluster, load: Load) -> Iterable[Sample]:
 
 
 def parse(rows: str) -> dict[str, tuple[int, float]]:
-    """Read ``name|bytes|seconds`` lines."""
+    """Parse the ``name|bytes|seconds`` rows of the lag query."""
     found = (row.split("|") for row in rows.splitlines() if row)
     return {name: (int(behind), float(seconds)) for name, behind, seconds in found}
 
 
 def terms(cluster: Cluster) -> dict[str, int | None]:
-    """Return the Raft term of each etcd member, which every election raises; None: silent.
+    """Return the Raft term of each etcd member, or None for one that does not answer.
 
-    etcd's count of leader changes also rises when a member finds the same leader again.
+    Every election raises the term. etcd's count of leader changes is not used, because it also
+    rises when a member reconnects to the same leader.
     """
     found: dict[str, int | None] = dict.fromkeys(cluster.etcd)
     for node in found:
@@ -146,12 +151,12 @@ def terms(cluster: Cluster) -> dict[str, int | None]:
 
 
 def difference(before: int | None, after: int | None) -> int | None:
-    """Return what a counter gained; None when it was not read both times."""
+    """Return the increase of a counter, or None if either reading is missing."""
     return None if before is None or after is None else after - before
 
 
 def show(found: Steady) -> None:
-    """Print the figures, then what did not hold."""
+    """Print the measurements, then the problems."""
     grid = progress.table("Lien lent", "Mesure", "Valeur")
     grid.add_row("lien", found.title)
     grid.add_row("durée", f"{found.load.duration_seconds:.0f} s, {len(found.samples)} relevés")
@@ -181,7 +186,7 @@ def _lag(lags: list[tuple[int, float]]) -> str:
 
 
 def write(found: Steady, reports: Path) -> Path:
-    """Write everything that was seen as reports/wan.json; return its path."""
+    """Write the full result to reports/wan.json and return its path."""
     reports.mkdir(exist_ok=True)
     shown = {
         "title": found.title,

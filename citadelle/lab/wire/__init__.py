@@ -1,5 +1,5 @@
-"""What travels on the wire: captured while everything happens, then judged packet by packet.
+"""`invoke prove.wire`: capture a cluster's network traffic and check that it is all encrypted.
 
-capture -> packets -> streams -> (records | needles) -> judgement -> verdict -> report. From
-``packets`` on nothing runs anything: captures are files, and the standard library reads them.
+The pipeline is capture -> packets -> streams -> (tls | canaries) -> stream_checks -> analysis ->
+report. From ``packets`` on, it only reads the capture files, with the standard library.
 """

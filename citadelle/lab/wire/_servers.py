@@ -1,6 +1,6 @@
-"""A mail relay and a webhook that print what they get, inside a container of the tools' image.
+"""An SMTP server and a webhook that print what they receive; runs in the tools image.
 
-Of a password or a token they print the SHA-256: what they say is a log.
+Their output is a log, so they print the SHA-256 of a password or token instead of its value.
 """
 
 import hashlib
@@ -19,50 +19,50 @@ TLS.minimum_version = ssl.TLSVersion.TLSv1_3
 TLS.load_cert_chain("/etc/citadelle/tls/collector.crt", "/etc/citadelle/tls/collector.key")
 
 
-def tell(*lines: str) -> None:
-    """Print them in one piece: a mail and a call that arrive together have a thread each."""
+def emit(*lines: str) -> None:
+    """Print the lines in a single write, since the two servers run in separate threads."""
     sys.stdout.write("\n".join((*lines, "")))
 
 
 def digest(secret: bytes) -> str:
-    """Return what tells one secret from another."""
+    """Return the SHA-256 of a secret, in hexadecimal."""
     return hashlib.sha256(secret).hexdigest()
 
 
 class Mailbox:
-    """Prints each message."""
+    """An SMTP handler that prints each message."""
 
     async def handle_DATA(  # noqa: N802  # the library's name
         self, _server: object, _session: object, envelope: Envelope
     ) -> str:
-        """Take one."""
+        """Print the recipients, subject and body of a message."""
         message = message_from_bytes(envelope.original_content or b"", policy=policy.default)
         body = message.get_body(("plain",))
         text = body.get_content().splitlines() if body else ()
-        tell(" ".join(("COURRIEL", *envelope.rcpt_tos, str(message["Subject"]))), *text)
+        emit(" ".join(("COURRIEL", *envelope.rcpt_tos, str(message["Subject"]))), *text)
         return "250 OK"
 
 
-def login(*asked: Any) -> AuthResult:  # noqa: ANN401  # five things, the last two texts
-    """Let everybody in, and print who it was."""
-    name, password = asked[-1]
-    tell(f"COMPTE {name.decode()} {digest(password)}")
+def login(*arguments: Any) -> AuthResult:  # noqa: ANN401  # the last of five is (user, password)
+    """Accept any login, and print the user name and the digest of the password."""
+    name, password = arguments[-1]
+    emit(f"COMPTE {name.decode()} {digest(password)}")
     return AuthResult(success=True)
 
 
 class Webhook(BaseHTTPRequestHandler):
-    """Prints each call."""
+    """An HTTP handler that prints each request."""
 
     def do_POST(self) -> None:
-        """Take one; the name is the library's."""
+        """Print the digest of the bearer token, the path and the body."""
         token = self.headers.get("Authorization", "").removeprefix("Bearer ")
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
-        tell(f"JETON {digest(token.encode())}", f"WEBHOOK {self.path} {body}")
+        emit(f"JETON {digest(token.encode())}", f"WEBHOOK {self.path} {body}")
         self.send_response(200)
         self.end_headers()
 
 
-# Its TLS begins with the first byte, which is all that its own check asks for before a login.
+# The server uses implicit TLS, so aiosmtpd's check for TLS before a login is not needed.
 Controller(
     Mailbox(),
     hostname=ADDRESS,
@@ -70,7 +70,7 @@ Controller(
     ssl_context=TLS,
     authenticator=login,
     auth_require_tls=False,
-    # Its questions are not those that everybody else asks (« Username: »).
+    # aiosmtpd's LOGIN prompts differ from the usual ones ("Username:").
     auth_exclude_mechanism=["LOGIN"],
 ).start()
 with HTTPServer((ADDRESS, WEBHOOK_PORT), Webhook) as server:

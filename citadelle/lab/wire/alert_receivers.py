@@ -1,7 +1,8 @@
-"""Who is on duty in a house, while the wire is watched: a mail relay, and a webhook.
+"""Stand in for a site's log collector, mail relay and alert webhook during a capture.
 
-They listen where the collector of logs does (:mod:`citadelle.lab.wire.collector`), and show a
-certificate of the same authority.
+The collector is Debian's rsyslog with the recommended configuration. All three listen on the
+host's address in the ``out`` network, so the cluster sees them as an external machine, and their
+certificates come from the same authority.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import TOOLS
 
 SCRIPT = Path(__file__).with_name("_servers.py")
-# Below 1024, and the files of another account.
+# The alert servers bind ports below 1024 and read files that belong to another user.
 RIGHTS = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
 
 
 def variables(address: str) -> dict[str, str]:
-    """Return what .env says of them when they are at an address."""
+    """Return the .env variables that send alerts to the servers at this address."""
     name = env.defaults()["SYSLOG_NAME"]
     return {
         "ALERT_MAIL_ADDRESS": address,
-        # Where TLS begins with the first byte.
+        # The default port uses implicit TLS.
         "ALERT_MAIL_PORT": env.defaults()["ALERT_MAIL_PORT"],
         "ALERT_MAIL_NAME": name,
         "ALERT_MAIL_USER": "citadelle",
@@ -43,25 +44,31 @@ def variables(address: str) -> dict[str, str]:
 
 @contextlib.contextmanager
 def listening(cluster: Cluster) -> Iterator[None]:
-    """Receive alerts for as long as the body runs."""
+    """Run the mail relay and the webhook for the duration of the ``with`` block."""
     s = cluster.settings
     files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
     image = images.name(cluster.topology, TOOLS)
-    house = Confined(
-        image, "host", 0, RIGHTS, name=_name(cluster), labels=labels(cluster), mounts=[files]
+    servers = Confined(
+        image,
+        "host",
+        0,
+        RIGHTS,
+        name=_alerts_container(cluster),
+        labels=labels(cluster),
+        mounts=[files],
     )
     ports = (str(s.alert_mail_port), str(s.alert_webhook_port))
-    house.spawn("/usr/bin/python3", "-uc", SCRIPT.read_text(), s.alert_mail_address, *ports)
+    servers.spawn("/usr/bin/python3", "-uc", SCRIPT.read_text(), s.alert_mail_address, *ports)
     try:
         yield
     finally:
-        engine.containers.remove(_name(cluster))
+        engine.containers.remove(_alerts_container(cluster))
 
 
 def received(cluster: Cluster) -> str:
-    """Return all that has arrived so far, and by whom it was sent."""
-    return engine.logs(_name(cluster))
+    """Return the alerts received so far, with the accounts that sent them."""
+    return engine.logs(_alerts_container(cluster))
 
 
-def _name(cluster: Cluster) -> str:
+def _alerts_container(cluster: Cluster) -> str:
     return cluster.topology.container("astreinte")

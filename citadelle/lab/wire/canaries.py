@@ -1,4 +1,4 @@
-"""Canaries: what must never be readable on the wire, searched in every byte of a capture."""
+"""Search captured bytes for canaries: values that must never be readable on the network."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy.secret_scan import forms
 
-# Shorter ones occur by chance: with 6 bytes, in 100 MB of ciphertext, once in 3 million captures.
+# Shorter canaries match by chance. Six bytes match in one of 3 million captures of 100 MB.
 SHORTEST = 6
 # A stream's bytes are searched in pieces of about this size.
 PIECE_BYTES = 1 << 18
 
-# Names of protocols, public by nature, in which a user's name may stand: libpq 17 says this one
-# in clear in its ClientHello (ALPN), and the superuser is often called postgres.
+# Public protocol names that may contain a user name: libpq 17 sends this one in clear text in its
+# ClientHello (ALPN), and the superuser is often called postgres.
 PUBLIC = (b"postgresql",)
 
 # HAProxy, "The PROXY protocol", 2.1 and 2.2.
@@ -23,7 +23,9 @@ PROXY = {"PROXY v1": PROXY_V1, "PROXY v2": (PROXY_V2,)}
 
 
 class Canaries:
-    """Every form of every canary, by label; ``longest``: of a form or a PROXY mark, in bytes.
+    """Every encoding of every canary, with its label.
+
+    ``longest`` is the length in bytes of the longest encoding or PROXY signature.
 
     Raises:
         CitadelleError: when a canary is so short that it would be found by chance.
@@ -43,7 +45,11 @@ class Canaries:
 
     def labels(self, data: bytes) -> set[str]:
         """Return the labels of the canaries in ``data``."""
-        return {label for label, form in self.forms if form in data and _is_apart(form, data)}
+        return {
+            label
+            for label, form in self.forms
+            if form in data and _outside_public_names(form, data)
+        }
 
     def masked(self, text: str) -> str:
         """Return a text with its canaries replaced by their labels."""
@@ -52,8 +58,8 @@ class Canaries:
         return text
 
 
-def _is_apart(form: bytes, data: bytes) -> bool:
-    """Tell whether a form that is in ``data`` is there on its own, outside a public name."""
+def _outside_public_names(form: bytes, data: bytes) -> bool:
+    """Tell whether ``form`` occurs in ``data`` outside a public protocol name."""
     for name in PUBLIC:
         if form in name:
             data = data.replace(name, b"\n")
@@ -66,17 +72,17 @@ def signatures(data: bytes) -> set[str]:
 
 
 class Scanner:
-    """Searches one direction of a stream as it comes: what is cut by segments is found too."""
+    """An incremental search of one direction of a stream, which matches across segments."""
 
-    def __init__(self, needles: Canaries) -> None:
+    def __init__(self, canaries: Canaries) -> None:
         self.labels: set[str] = set()
         self.proxy: set[str] = set()
-        self._canaries = needles
+        self._canaries = canaries
         self._parts: list[bytes] = []
         self._size = 0
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes."""
+        """Buffer the next bytes, and search the buffer once it is full."""
         self._parts.append(data)
         self._size += len(data)
         if self._size >= PIECE_BYTES:
@@ -84,12 +90,12 @@ class Scanner:
             self._parts, self._size = [rest], len(rest)
 
     def gap(self) -> None:
-        """Search what came; what follows does not belong to it."""
+        """Search and empty the buffer, because the next bytes are not contiguous with it."""
         self._search()
         self._parts, self._size = [], 0
 
     def finish(self) -> None:
-        """Search what is left."""
+        """Search the remaining bytes."""
         self.gap()
 
     def _search(self) -> bytes:

@@ -1,8 +1,4 @@
-"""A house's collector of logs while the wire is watched: Debian's rsyslog, set up as we advise.
-
-It listens on the machine's own address of the network that leads out: to the cluster, a machine
-like any other.
-"""
+"""Stand in for a site's log collector during a capture, with Debian's rsyslog."""
 
 from __future__ import annotations
 
@@ -18,41 +14,43 @@ from citadelle.model.topology.roles import TOOLS, UID, Role
 
 LOG = "/var/log/citadelle"
 CONFIGURATION = "/etc/citadelle/collector.conf"
-# A line is sent within a second; after a failure, its keeper tries again every five seconds.
+# A log line is sent within a second; after a failure, the log shipper retries every five seconds.
 RECEIVED_SECONDS = 60.0
 
 
 @contextlib.contextmanager
 def listening(cluster: Cluster) -> Iterator[None]:
-    """Receive what the nodes send, for as long as the body runs."""
+    """Run the log collector for the duration of the ``with`` block."""
     files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
-    house = Confined(
+    rsyslog = Confined(
         images.name(cluster.topology, TOOLS),
         network="host",
-        name=_name(cluster),
+        name=_collector_container(cluster),
         labels=labels(cluster),
         mounts=[files, Tmpfs(LOG, UID[Role.TOOLS])],
     )
-    house.spawn("rsyslogd", "-n", "-i", "NONE", "-f", CONFIGURATION)
+    rsyslog.spawn("rsyslogd", "-n", "-i", "NONE", "-f", CONFIGURATION)
     try:
         yield
     finally:
-        engine.containers.remove(_name(cluster))
+        engine.containers.remove(_collector_container(cluster))
 
 
 def received(cluster: Cluster) -> str:
-    """Return all that has arrived so far."""
-    return engine.execute(_name(cluster), "find", LOG, "-name", "*.json", "-exec", "cat", "{}", "+")
+    """Return the log lines received so far."""
+    return engine.execute(
+        _collector_container(cluster), "find", LOG, "-name", "*.json", "-exec", "cat", "{}", "+"
+    )
 
 
-def wait(cluster: Cluster, words: str) -> None:
-    """Wait until a line with these words is there; CitadelleError when it does not come."""
+def wait(cluster: Cluster, text: str) -> None:
+    """Wait until the collector has received this text; raise CitadelleError on timeout."""
 
     def missing() -> str | None:
-        return None if words in received(cluster) else "pas reçu"
+        return None if text in received(cluster) else "pas reçu"
 
     wait_until(missing, "Journal chez le collecteur", RECEIVED_SECONDS, "Voir « invoke logs ».")
 
 
-def _name(cluster: Cluster) -> str:
+def _collector_container(cluster: Cluster) -> str:
     return cluster.topology.container("collecteur")

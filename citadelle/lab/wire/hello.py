@@ -1,6 +1,6 @@
-"""What two TLS ends agree on, read from their hello messages, which are never encrypted.
+"""Parse the ClientHello and ServerHello of a TLS handshake, which are never encrypted.
 
-Numbers: RFC 8446 (sections 4.1, 4.2, 6, B.4), RFC 6066 (server_name), and IANA's TLS registries.
+Numbers come from RFC 8446 (4.1, 4.2, 6, B.4), RFC 6066 (server_name) and IANA's TLS registries.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ ALERTS = {
 
 @dataclass(frozen=True)
 class ClientHello:
-    """What the client offers; ``sni`` is empty when it names no server."""
+    """The client's offer; ``sni`` is empty when it names no server."""
 
     sni: str
     versions: tuple[int, ...]
@@ -83,7 +83,7 @@ class ClientHello:
 
 @dataclass(frozen=True)
 class ServerHello:
-    """What the server chose; ``retry`` when it asks for another ClientHello first."""
+    """The server's choice; ``retry`` is true for a HelloRetryRequest."""
 
     version: int
     suite: int
@@ -91,7 +91,7 @@ class ServerHello:
 
 
 def version_name(number: int) -> str:
-    """Return ``TLS 1.3`` and the like, hexadecimal when unknown."""
+    """Return a version's name, such as ``TLS 1.3``, or its number in hexadecimal if unknown."""
     return VERSIONS.get(number, f"0x{number:04x}")
 
 
@@ -105,35 +105,35 @@ def alert_name(number: int) -> str:
     return ALERTS.get(number, f"alerte {number}")
 
 
-class _Bytes:
-    """A hello message, taken from its beginning on."""
+class _Cursor:
+    """A cursor that reads the fields of a hello message in order."""
 
     def __init__(self, data: bytes) -> None:
         self.data, self.at = data, 0
 
     def take(self, size: int) -> bytes:
-        """Return the next bytes; ValueError when there are fewer."""
+        """Return the next ``size`` bytes; raise ValueError if fewer remain."""
         self.at += size
         if self.at > len(self.data):
             raise ValueError("message TLS trop court")
         return self.data[self.at - size : self.at]
 
     def vector(self, prefix: int) -> bytes:
-        """Return the bytes whose length stands in the next ``prefix`` bytes."""
+        """Return a variable-length field whose length is in the next ``prefix`` bytes."""
         return self.take(int.from_bytes(self.take(prefix)))
 
     def extensions(self) -> Iterator[tuple[int, bytes]]:
-        """Yield the extensions, which may be absent as a whole."""
+        """Yield the type and value of each extension; the whole block is optional."""
         if self.at == len(self.data):
             return
-        block = _Bytes(self.vector(2))
+        block = _Cursor(self.vector(2))
         while block.at < len(block.data):
             yield int.from_bytes(block.take(2)), block.vector(2)
 
 
 def client_hello(body: bytes) -> ClientHello:
-    """Read a ClientHello's body; ValueError when it is not one."""
-    message = _Bytes(body)
+    """Parse the body of a ClientHello; raise ValueError if it is malformed."""
+    message = _Cursor(body)
     legacy = int.from_bytes(message.take(2))
     message.take(32)
     message.vector(1)
@@ -145,13 +145,13 @@ def client_hello(body: bytes) -> ClientHello:
         if kind == SERVER_NAME:
             sni = _server_name(value)
         elif kind == SUPPORTED_VERSIONS:
-            versions = _numbers(_Bytes(value).vector(1))
+            versions = _numbers(_Cursor(value).vector(1))
     return ClientHello(sni, versions, suites)
 
 
 def server_hello(body: bytes) -> ServerHello:
-    """Read a ServerHello's body; ValueError when it is not one."""
-    message = _Bytes(body)
+    """Parse the body of a ServerHello; raise ValueError if it is malformed."""
+    message = _Cursor(body)
     version = int.from_bytes(message.take(2))
     retry = message.take(32) == RETRY
     message.vector(1)
@@ -159,18 +159,18 @@ def server_hello(body: bytes) -> ServerHello:
     message.take(1)
     for kind, value in message.extensions():
         if kind == SUPPORTED_VERSIONS:
-            version = int.from_bytes(_Bytes(value).take(2))
+            version = int.from_bytes(_Cursor(value).take(2))
     return ServerHello(version, suite, retry)
 
 
 def _numbers(data: bytes) -> tuple[int, ...]:
-    """Return the 16-bit numbers of a list; ValueError when it has half a number."""
+    """Parse a list of 16-bit numbers; raise ValueError if its length is odd."""
     if len(data) % 2:
         raise ValueError("liste TLS de longueur impaire")
     return struct.unpack(f">{len(data) // 2}H", data)
 
 
 def _server_name(value: bytes) -> str:
-    names = _Bytes(_Bytes(value).vector(2))
+    names = _Cursor(_Cursor(value).vector(2))
     names.take(1)  # host_name, the only type there is
     return names.vector(2).decode("ascii", "backslashreplace")

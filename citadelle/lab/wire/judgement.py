@@ -1,4 +1,4 @@
-"""The verdict on one stream: who talks to whom, how it is encrypted, and what is wrong with it."""
+"""Check one TCP stream: whether its flow is allowed, how it is encrypted, and what it leaks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.lab.wire.records import Walker
 from citadelle.lab.wire.streams import Stream
 from citadelle.model.network.flows import Flow, Party
 
-# How a clear-text stream may begin; PostgreSQL's codes are those of "Message Formats".
+# Known first bytes of clear-text protocols; PostgreSQL's codes come from "Message Formats".
 OPENINGS = {
     SSL_REQUEST: "SSLRequest de PostgreSQL sur un port qui n'est pas le sien",
     bytes.fromhex("0000000804d21630"): "GSSENCRequest de PostgreSQL",
@@ -26,12 +26,12 @@ OPENINGS = {
     b"PRI * ": "HTTP/2 en clair",
 }
 STARTUP = b"\x00\x03"
-# The only words in clear that the table allows, and only from an application (docs/flux.md).
+# An application's cancel request is the only clear text that the flow table allows (docs/flux.md).
 CANCEL_BYTES = 16
 
 
 class Kind(StrEnum):
-    """What a stream turned out to be."""
+    """The classification of a stream."""
 
     TLS = "TLS"
     UNFINISHED = "poignée inachevée"
@@ -44,7 +44,7 @@ class Kind(StrEnum):
 
 
 class Fault(StrEnum):
-    """What may be wrong with a stream; programs compare these, people read the sentences."""
+    """The stable code of a problem with a stream."""
 
     NOT_LISTED = "hors-table"
     LEAVES = "sort-du-reseau"
@@ -59,39 +59,39 @@ class Fault(StrEnum):
 
 @dataclass(frozen=True)
 class Problem:
-    """One thing that is wrong, as a code and as a French sentence."""
+    """A problem with a stream, as a code and as a French sentence."""
 
     fault: Fault
     text: str
 
 
 class Content:
-    """What looks at one direction: its records, and the canaries that must not be in it."""
+    """The TLS parser and the canary scanner of one direction of a stream."""
 
     def __init__(self, walker: Walker, scanner: Scanner) -> None:
         self.walker, self.scanner = walker, scanner
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes of the direction."""
+        """Pass the next bytes to both."""
         self.walker.feed(data)
         self.scanner.feed(data)
 
     def gap(self) -> None:
-        """Go on behind a hole: records cannot be followed there, canaries can be searched."""
+        """Report missing bytes: TLS parsing stops, but the search for canaries continues."""
         self.walker.gap()
         self.scanner.gap()
 
     def finish(self) -> None:
-        """Take note that nothing more comes."""
+        """Report the end of the stream."""
         self.walker.finish()
         self.scanner.finish()
 
 
-def contents(needles: Canaries, postgres: bool, late: bool) -> tuple[Content, Content]:
-    """Return what looks at the two directions of a new stream, the client's first."""
+def contents(canaries: Canaries, postgres: bool, late: bool) -> tuple[Content, Content]:
+    """Return the inspectors of the two directions of a new stream, the client's first."""
     sides = ((hello.CLIENT_HELLO, SSL_REQUEST), (hello.SERVER_HELLO, SSL_ACCEPTED))
     up, down = (
-        Content(Walker(first, preamble if postgres else b"", late), Scanner(needles))
+        Content(Walker(first, preamble if postgres else b"", late), Scanner(canaries))
         for first, preamble in sides
     )
     return up, down
@@ -99,7 +99,7 @@ def contents(needles: Canaries, postgres: bool, late: bool) -> tuple[Content, Co
 
 @dataclass(frozen=True)
 class Place:
-    """Where a stream was seen: its network, its two ends, its row of the table."""
+    """The network of a stream, its two endpoints, and its row in the flow table."""
 
     network: str
     source: Party
@@ -114,12 +114,12 @@ class Place:
 
 @dataclass(frozen=True)
 class Judgement:
-    """What one stream was; bytes are counts of each direction, ``start`` is seconds since 1970.
+    """The verdict on one stream; ``up`` is from client to server, and ``start`` is Unix time.
 
-    ``talked``: it was seen from its first packet on, each side then sent application data, and
-    none an alert in clear. ``first_up`` and ``first_down`` are the first bytes in hexadecimal.
-    ``truncated`` counts the directions whose last record is not whole, ``skipped`` the bytes before
-    the first record of a stream that was open before the capture.
+    ``talked`` means that the stream was captured from its first packet, that both sides sent
+    application data, and that neither sent a clear-text alert. ``first_up`` and ``first_down`` are
+    the first bytes in hexadecimal. ``truncated`` counts the directions whose last record is
+    incomplete, and ``skipped`` the bytes before the first record of a stream that was already open.
     """
 
     place: Place
@@ -141,11 +141,11 @@ class Judgement:
 
     @property
     def faults(self) -> frozenset[Fault]:
-        """The codes of what is wrong."""
+        """The codes of the stream's problems."""
         return frozenset(problem.fault for problem in self.problems)
 
 
-def judge(stream: Stream[Content], place: Place, needles: Canaries) -> Judgement:
+def judge(stream: Stream[Content], place: Place, canaries: Canaries) -> Judgement:
     """Return the verdict on a finished stream."""
     up, down = stream.up.content, stream.down.content
     offer, answer = up.walker.client, down.walker.server
@@ -157,7 +157,7 @@ def judge(stream: Stream[Content], place: Place, needles: Canaries) -> Judgement
         _talked(stream),
         version=hello.version_name(answer.version) if answer else "",
         suite=hello.suite_name(answer.suite) if answer else "",
-        sni=needles.masked(offer.sni) if offer else "",
+        sni=canaries.masked(offer.sni) if offer else "",
         alerts=tuple(up.walker.alerts + down.walker.alerts),
         bytes_up=stream.up.total,
         bytes_down=stream.down.total,
@@ -181,8 +181,8 @@ def _first(data: bytes, scanner: Scanner) -> str:
     return "masqué : canari" if scanner.labels else data.hex()
 
 
-def _cancels(stream: Stream[Content], flow: Flow | None) -> bool:
-    """Tell an application's cancel request, which most drivers know in clear only: 16 bytes up."""
+def _is_cancel_request(stream: Stream[Content], flow: Flow | None) -> bool:
+    """Tell whether this is an application's cancel request, which most drivers send in clear."""
     asked = flow is not None and flow.source == "client" and flow.postgres
     size = stream.up.total, stream.down.total
     return asked and stream.up.first.startswith(CANCEL_REQUEST) and size == (CANCEL_BYTES, 0)
@@ -192,7 +192,7 @@ def _kind(stream: Stream[Content], flow: Flow | None) -> Kind:
     up, down = stream.up.content.walker, stream.down.content.walker
     lost, seen = stream.up.gaps + stream.down.gaps, stream.up.total + stream.down.total
     if up.broken or down.broken:
-        return Kind.CANCEL if _cancels(stream, flow) else Kind.CLEAR
+        return Kind.CANCEL if _is_cancel_request(stream, flow) else Kind.CLEAR
     if down.server or (stream.opened_before and seen):
         return Kind.TLS
     if lost:
@@ -209,7 +209,7 @@ def _problems(stream: Stream[Content], place: Place) -> Iterator[Problem]:
         yield Problem(Fault.NOT_LISTED, "hors de la table des flux")
     if place.leaves:
         yield Problem(Fault.LEAVES, f"sort du réseau {place.network}")
-    yield from _encryption(stream, place.flow)
+    yield from _encryption_problems(stream, place.flow)
     if stream.opened_before:
         yield Problem(Fault.LATE, "ouvert avant la capture : poignée de main et version inconnues")
     for side, direction in (("client", stream.up), ("serveur", stream.down)):
@@ -226,8 +226,8 @@ def _problems(stream: Stream[Content], place: Place) -> Iterator[Problem]:
             )
 
 
-def _encryption(stream: Stream[Content], flow: Flow | None) -> Iterator[Problem]:
-    if _cancels(stream, flow):
+def _encryption_problems(stream: Stream[Content], flow: Flow | None) -> Iterator[Problem]:
+    if _is_cancel_request(stream, flow):
         return
     up, down = stream.up.content.walker, stream.down.content.walker
     for side, walker, first in (
@@ -242,11 +242,11 @@ def _encryption(stream: Stream[Content], flow: Flow | None) -> Iterator[Problem]
     if down.records and up.negotiated and not down.negotiated:
         yield Problem(Fault.CLEAR, "serveur : n'a pas répondu à la demande de TLS")
     if down.server:
-        yield from _agreement(down.server)
+        yield from _negotiation_problems(down.server)
 
 
-def _agreement(answer: hello.ServerHello) -> Iterator[Problem]:
-    """Say what is wrong with what the two ends agreed on."""
+def _negotiation_problems(answer: hello.ServerHello) -> Iterator[Problem]:
+    """Yield a problem if the negotiated version or cipher suite is not allowed."""
     if answer.version != hello.TLS_1_3:
         yield Problem(Fault.OLD, f"{hello.version_name(answer.version)} négocié")
     elif answer.suite not in hello.SUITES_1_3:
@@ -254,7 +254,7 @@ def _agreement(answer: hello.ServerHello) -> Iterator[Problem]:
 
 
 def _opening(walker: Walker, first: bytes) -> str:
-    """Return what a direction began with, when that is what is wrong with it."""
+    """Name the clear-text protocol of a direction that is not TLS from its first byte."""
     if walker.broken_at:
         return ""
     names = [name for start, name in OPENINGS.items() if first.startswith(start)]

@@ -1,4 +1,4 @@
-"""What is not TCP: address and name resolution, ICMP; counted apart, and it may not leave."""
+"""Count non-TCP packets (ARP, DNS, ICMP...), and flag the ones that the network must not carry."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from citadelle.model.network.flows import DNS_PORT, LOOKUPS
 from citadelle.model.topology import Topology
 
 Address = IPv4Address | IPv6Address
-# What a network needs besides TCP; anything else may only go to groups (mDNS and the like, from
-# the host), never from one machine to another.
+# The protocols that a network needs besides TCP. Any other is allowed only as broadcast or
+# multicast (such as the host's mDNS), never from one node to another.
 NEEDED = ("ARP", "DNS", "ICMP", "ICMPv6", "IGMP")
 BROADCAST = IPv4Address("255.255.255.255")
 
 
 @dataclass(frozen=True)
 class Neighbour:
-    """One sort of packets on one network; ``problem`` is empty when they may be there."""
+    """The totals of one protocol on one network; ``problem`` is empty if it is allowed."""
 
     network: str
     protocol: str
@@ -33,12 +33,12 @@ class Neighbour:
 
 
 class Neighbourhood:
-    """Everything but TCP that one capture shows."""
+    """A counter and checker of the non-TCP packets of one capture."""
 
-    def __init__(self, topology: Topology, network: str, needles: Canaries) -> None:
+    def __init__(self, topology: Topology, network: str, canaries: Canaries) -> None:
         self._network = network
         self._subnet = topology.subnets[network]
-        self._canaries = needles
+        self._canaries = canaries
         self._resolves = network == LOOKUPS[0].network and bool(dns_names.resolving(topology))
         self._resolvers = topology.settings.dns_servers
         self._packets: Counter[tuple[str, str]] = Counter()
@@ -52,7 +52,7 @@ class Neighbourhood:
         self._sizes[key] += len(packet.payload)
 
     def rows(self) -> list[Neighbour]:
-        """Return what was seen, by protocol."""
+        """Return the totals by protocol and problem."""
         return [
             Neighbour(self._network, protocol, count, self._sizes[protocol, problem], problem)
             for (protocol, problem), count in sorted(self._packets.items())
@@ -63,7 +63,7 @@ class Neighbourhood:
             yield f"paquet {protocol} : contenu non vérifié"
         elif packet.source:
             if not (protocol == "DNS" and self._is_lookup(packet)):
-                yield from self._addresses(packet, protocol)
+                yield from self._address_problems(packet, protocol)
         elif protocol not in NEEDED and not packet.group:
             yield "protocole inattendu"
         if labels := self._canaries.labels(packet.payload):
@@ -72,13 +72,13 @@ class Neighbourhood:
             yield f"en-tête {', '.join(sorted(proxy))} sur le réseau"
 
     def _is_lookup(self, packet: Other) -> bool:
-        """Tell a question to the site's DNS, or its answer, where the flow table has them."""
+        """Tell whether this is a query to the site's DNS, or its reply, that the table allows."""
         ends = (packet.source, packet.target)
         asker, server = map(_address, ends if packet.target_port == DNS_PORT else ends[::-1])
         known = not self._resolvers or str(server) in self._resolvers
         return self._resolves and known and asker in self._subnet
 
-    def _addresses(self, packet: Other, protocol: str) -> Iterator[str]:
+    def _address_problems(self, packet: Other, protocol: str) -> Iterator[str]:
         source, target = _address(packet.source), _address(packet.target)
         if not (target in self._subnet or _is_local(target)):
             yield f"sort du réseau ({source} → {target})"
@@ -102,9 +102,9 @@ def _address(packed: bytes) -> Address:
 
 
 def _is_local(address: Address) -> bool:
-    """Tell an address that no router passes on.
+    """Tell whether an address is multicast, broadcast or IPv6 link-local, and so is not routed.
 
-    Not 169.254.0.0/16: no machine has one here, and clouds keep their metadata service there.
+    169.254.0.0/16 is excluded: no node has such an address, and cloud metadata services use it.
     """
     if address.is_multicast or address == BROADCAST:
         return True

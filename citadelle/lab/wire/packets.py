@@ -1,8 +1,8 @@
-"""The packets of a capture: classic pcap files as tcpdump writes them, on an Ethernet bridge.
+"""Read the packets of a classic pcap file that tcpdump captured on an Ethernet bridge.
 
-Formats: pcap-savefile(5), RFC 791 (IPv4), RFC 8200 (IPv6), RFC 9293 (TCP), RFC 768 (UDP).
-Checksums are not looked at: with offloads, what a bridge shows has none yet, and its segments
-may have 64 KiB and more.
+The formats are in pcap-savefile(5), RFC 791 (IPv4), RFC 8200 (IPv6), RFC 9293 (TCP) and RFC 768
+(UDP). Checksums are not verified: with offloading, packets on a bridge have none yet, and their
+segments may be 64 KiB or larger.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import BinaryIO, NamedTuple
 
 from citadelle.base.errors import CitadelleError
 
-# Little-endian, microseconds or nanoseconds: seconds per unit of the second time field.
+# The little-endian magic numbers, with the unit of a timestamp's fraction in seconds.
 MAGICS = {b"\xd4\xc3\xb2\xa1": 1e-6, b"\x4d\x3c\xb2\xa1": 1e-9}
 FILE_HEADER = struct.Struct("<4xHHxxxxxxxxII")
 PACKET_HEADER = struct.Struct("<IIII")
@@ -29,10 +29,10 @@ IPV6_HEADER = struct.Struct(">4xHBx16s16s")
 TCP_HEADER = struct.Struct(">HHIIBB6x")
 TCP, UDP = 6, 17
 PROTOCOLS = {1: "ICMP", 2: "IGMP", UDP: "UDP", 58: "ICMPv6"}
-# Hop-by-hop, routing, destination options: their length is in units of 8 bytes, plus 8.
+# The hop-by-hop, routing and destination options headers; their length is 8 bytes per unit, plus 8.
 IPV6_EXTENSIONS = (0, 43, 60)
 IPV6_FRAGMENT = 44
-# More fragments, or an offset: what is inside cannot be read from one packet.
+# The "more fragments" flag and the fragment offset; a fragment cannot be decoded on its own.
 IPV4_FRAGMENT = 0x3FFF
 
 FIN, SYN, RST, ACK = 1, 2, 4, 16
@@ -54,10 +54,10 @@ class Segment(NamedTuple):
 
 
 class Other(NamedTuple):
-    """One packet that is not TCP; addresses are empty when it is not IP, ports when not UDP.
+    """A non-TCP packet; addresses are empty unless it is IP, and ports are None unless it is UDP.
 
-    ``group`` tells a frame for several stations (broadcast or multicast); ``payload`` is
-    everything after the Ethernet header.
+    ``group`` is true for a broadcast or multicast frame. ``payload`` is everything after the
+    Ethernet header.
     """
 
     protocol: str
@@ -73,7 +73,7 @@ def read(path: Path) -> Iterator[Segment | Other]:
     """Yield every packet of a capture.
 
     Raises:
-        CitadelleError: when the file is not such a capture, or is not whole.
+        CitadelleError: the file is not an Ethernet pcap file, or is truncated.
     """
     with path.open("rb") as stream:
         unit = _unit(stream.read(24), path)
@@ -82,7 +82,7 @@ def read(path: Path) -> Iterator[Segment | Other]:
 
 
 def _unit(header: bytes, path: Path) -> float:
-    """Check the file's header and return what its packets' second time field counts."""
+    """Check the file's header and return the unit of its timestamps' fraction, in seconds."""
     unit = MAGICS.get(header[:4])
     if unit is None or len(header) < 24:  # noqa: PLR2004  # pcap-savefile(5)
         raise CitadelleError(
@@ -112,7 +112,7 @@ def _packet(header: bytes, stream: BinaryIO, unit: float, path: Path) -> tuple[f
 
 
 def decode(time: float, frame: bytes) -> Segment | Other:
-    """Return what an Ethernet frame carries."""
+    """Decode an Ethernet frame."""
     if len(frame) < ETHERNET_BYTES:
         return _other(UNREADABLE, frame)
     kind = frame[12:14]
@@ -140,7 +140,7 @@ def _ipv4(time: float, frame: bytes) -> Segment | Other:
         frame, ETHERNET_BYTES
     )
     start = ETHERNET_BYTES + (first & 15) * 4
-    # Zero: longer than 16 bits can tell (offloads); otherwise Ethernet may have padded it.
+    # Zero means an offloaded packet over 64 KiB; any other length excludes Ethernet padding.
     end = ETHERNET_BYTES + total if total else len(frame)
     if fragment & IPV4_FRAGMENT:
         return _other(FRAGMENT, frame, (source, target))
@@ -163,7 +163,7 @@ def _ipv6(time: float, frame: bytes) -> Segment | Other:
 def _transport(
     time: float, frame: bytes, ends: tuple[bytes, bytes], protocol: int, span: tuple[int, int]
 ) -> Segment | Other:
-    """Return what lies between two offsets of an IP packet's frame."""
+    """Decode the transport layer, which lies between two offsets of the frame."""
     start, end = span
     header = {TCP: TCP_HEADER.size, UDP: 4}.get(protocol, 0)
     if end > len(frame) or start + header > end:

@@ -1,4 +1,4 @@
-"""Where to draw who talked to whom: one panel per network, roles as boxes, ports as arrows.
+"""Lay out the report's traffic diagram: one panel per network, roles as boxes, ports as arrows.
 
 Lengths are SVG user units, about one screen pixel.
 """
@@ -14,9 +14,9 @@ from citadelle.model.topology.networks import NETWORKS
 
 WIDTH = 760
 BOX_WIDTH = 190
-# One arrow's share of its box; a box needs room for its title and its nodes' names.
+# The height of a box per arrow, and the minimum height for its title and node names.
 SLOT = 34
-BOX_LEAST = 46
+BOX_MIN_HEIGHT = 46
 SPACE = 14
 # More names than this do not fit in a box.
 NAMES_SHOWN = 3
@@ -25,7 +25,7 @@ UNKNOWN = "inconnu"
 
 @dataclass(frozen=True)
 class Box:
-    """One role on one side of a panel, and its nodes that were seen."""
+    """A role on one side of a panel, with the names of its nodes that had traffic."""
 
     x: int
     y: int
@@ -86,7 +86,7 @@ def _panel(network: str, streams: Sequence[Judgement]) -> Panel:
 
 
 def _edges(streams: Sequence[Judgement]) -> list[_Edge]:
-    """Return who talked to which port, in alphabetical order."""
+    """Group the streams by source role, target role and port, in sorted order."""
 
     def key(v: Judgement) -> tuple[str, str, int]:
         return _role(v.place.source.kind), _role(v.place.target.kind), v.place.port
@@ -102,7 +102,7 @@ def _role(kind: str) -> str:
 def _names(
     streams: Iterable[Judgement], end: Callable[[Judgement], tuple[str, str]]
 ) -> dict[str, str]:
-    """Return the names of the nodes that were seen of each role, on one line."""
+    """Return a one-line list of the observed nodes of each role."""
     seen = sorted(set(map(end, streams)))
     found = {}
     for role, pairs in groupby(seen, lambda pair: pair[0]):
@@ -115,13 +115,13 @@ def _names(
 def _column(
     x: int, edges: Sequence[_Edge], role: Callable[[_Edge], str], nodes: dict[str, str]
 ) -> tuple[tuple[Box, ...], dict[_Edge, int]]:
-    """Stack the boxes of one side; return them and the height at which each arrow touches."""
+    """Stack the boxes of one side; return them and the y coordinate of each arrow's end."""
     boxes: list[Box] = []
     touches: dict[_Edge, int] = {}
     y = 0
     for name in sorted(set(map(role, edges))):
         mine = [edge for edge in edges if role(edge) == name]
-        height = max(BOX_LEAST, SLOT * len(mine))
+        height = max(BOX_MIN_HEIGHT, SLOT * len(mine))
         boxes.append(Box(x, y, height, name, nodes[name]))
         share = height // len(mine)
         touches |= {edge: y + share * i + share // 2 for i, edge in enumerate(mine)}

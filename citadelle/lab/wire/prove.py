@@ -1,4 +1,4 @@
-"""`invoke prove.wire`: bring a cluster up under capture, play the scenario, judge every byte."""
+"""Start a cluster under packet capture, run the scenario, and analyse every captured byte."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PURPOSE = "wire"
 
 
 def on_a_cluster_apart(reports: Path) -> Result:
-    """Do it on a cluster made for it and removed afterwards; the user's is not touched."""
+    """Run the proof on a temporary cluster, without touching the operator's cluster."""
     cluster = prepare(PURPOSE)
     console.print(f"Cluster à part : « {cluster.name} ».")
     try:
@@ -35,24 +35,28 @@ def on_a_cluster_apart(reports: Path) -> Result:
 
 
 def prepare(purpose: str, **variables: str) -> Cluster:
-    """Prepare a cluster apart that has somebody to send logs and alerts to, on this machine."""
+    """Prepare a sandbox cluster that sends its logs and alerts to receivers on this host."""
     subnet = sandbox.free_subnet()
-    house = str(subnets(subnet)["out"][1])
-    place = {"SUBNET": str(subnet), "SYSLOG_ADDRESS": house, **alert_receivers.variables(house)}
+    host_address = str(subnets(subnet)["out"][1])
+    addresses = {
+        "SUBNET": str(subnet),
+        "SYSLOG_ADDRESS": host_address,
+        **alert_receivers.variables(host_address),
+    }
     audited = {"TRACE_READS": TABLE, "TRACE_WRITES": TABLE}
-    return sandbox.prepare(purpose, **place | audited | variables)
+    return sandbox.prepare(purpose, **addresses | audited | variables)
 
 
 def run(cluster: Cluster, reports: Path) -> Result:
-    """Watch a cluster that does not run yet, from its first packet on; leave it running.
+    """Start a stopped cluster and capture it from its first packet; leave it running.
 
     Raises:
-        CitadelleError: when the scenario or a capture does not go through: nothing is proven.
+        CitadelleError: the scenario or a capture failed, so nothing is proven.
     """
     pages.forget(reports, report.STEM)
     bootstrap.create(cluster)
     canary = f"CANARI-{secrets.token_hex(12)}"
-    scenario = Scenario(cluster, canary, known(cluster.settings, canary))
+    traffic = Scenario(cluster, canary, known(cluster.settings, canary))
     directory = cluster.home.build / "wire"
     steps = Steps()
     try:
@@ -63,28 +67,28 @@ def run(cluster: Cluster, reports: Path) -> Result:
         ):
             with steps.step("Cluster monté depuis rien"):
                 bootstrap.up(cluster)
-            scenario.run(steps)
+            traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
                 collector.wait(cluster, canary)
             with steps.step("Témoin en clair sur chaque réseau"):
                 witness.speak(cluster, canary.encode())
         with steps.step("Analyse de chaque flux"):
             result = analyse(
-                cluster.topology, captures, scenario.canaries, witness.port(cluster.topology)
+                cluster.topology, captures, traffic.canaries, witness.port(cluster.topology)
             )
         reports.mkdir(parents=True, exist_ok=True)
         report.write(result, steps.durations, reports, versions.all_said(fresh(cluster)))
         return result
     finally:
-        # Only ciphertext, if all is well; if not, what should not be kept.
+        # The captures hold only ciphertext if the proof passes, and may hold secrets if it fails.
         shutil.rmtree(directory, ignore_errors=True)
 
 
 def known(settings: Settings, canary: str) -> dict[str, bytes]:
-    """Return what must never be readable, by the name under which a report may show it.
+    """Return the values that must never be readable, keyed by the label shown in reports.
 
-    A user's name shorter than SHORTEST is left out: ciphertext would hold it by chance. A secret
-    never is: one that is too short makes Needles refuse.
+    A user name shorter than SHORTEST is left out, because ciphertext could contain it by chance.
+    A secret is never left out: if one is too short, ``Canaries`` raises an error.
     """
     found = {"donnée et texte SQL": canary.encode()}
     for name, secret in settings.secrets().items():

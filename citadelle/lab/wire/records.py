@@ -1,8 +1,9 @@
-"""One direction of a stream read as TLS records, from its first byte to its last.
+"""Parse one direction of a TCP stream as TLS records, and decode its hello messages.
 
-RFC 8446, 5.1 and 5.2: type, version 3.1 to 3.3, length, then that many bytes; nothing else may
-be on the wire, but for the negotiation that PostgreSQL's protocol puts in front of it
-(protocol-flow, "SSL Session Encryption").
+A record is a type, a version from 3.1 to 3.3, a length and that many bytes (RFC 8446, 5.1 and 5.2).
+Nothing else is allowed, except the negotiation that PostgreSQL's protocol puts before the first
+record (protocol-flow, "SSL Session Encryption"). The numbers in hello messages and alerts come from
+RFC 8446 (4.1, 4.2, 6, B.4), RFC 6066 (server_name) and IANA's TLS registries.
 """
 
 from __future__ import annotations
@@ -15,35 +16,34 @@ from citadelle.lab.wire import hello
 HEADER = struct.Struct(">BHH")
 CHANGE_CIPHER_SPEC, ALERT, HANDSHAKE, APPLICATION = 20, 21, 22, 23
 RECORD_VERSIONS = (0x0301, 0x0302, 0x0303)
-# 2^14 bytes of text and what encryption may add to them.
+# A record holds at most 2^14 bytes of plaintext, plus the overhead of encryption.
 LONGEST = 2**14 + 256
 LONGEST_RECORD = HEADER.size + LONGEST
 RECORD_START = re.compile(rb"(?=[\x14-\x17]\x03[\x01-\x03])")
 HALF_START = re.compile(rb"[\x14-\x17](\x03[\x01-\x03]?)?")
-# Of TLS 1.3, whose records all look like application data once there are keys: each ends with its
-# real type and a tag (17 bytes). A Finished is a header and a hash (SHA-256 or SHA-384); OpenSSL
-# and Go put each message of a handshake into a record of its own. An alert is two bytes.
+# In TLS 1.3, every encrypted record looks like application data and ends with its real type and a
+# tag (17 bytes), so these two are recognised by size. A Finished is a header and a hash (SHA-256 or
+# SHA-384), and an alert is two bytes. OpenSSL and Go put each handshake message in its own record.
 FINISHED_SIZES = (4 + 32 + 17, 4 + 48 + 17)
 ALERT_SIZE = 2 + 17
-# A stream opened before the capture begins inside a record: within two of the longest, one
-# begins and, unless the capture ends first, is followed by another.
+# A stream opened before the capture may start in mid-record. Twice the longest record is enough
+# to see one record begin and, unless the capture ends first, another follow it.
 LEAD_BYTES = 2 * LONGEST_RECORD
-# A hello fits in one record; more would be somebody who sends without end.
+# A hello fits in one record; this bounds the buffer when a peer sends an endless one.
 LONGEST_HELLO = 1 << 16
 
 
 class Walker:
-    """The records of one direction, read as they come.
+    """An incremental parser of the TLS records in one direction of a stream.
 
-    ``first``: the handshake message that must come first (from a client its hello, from a server
-    its own); ``preamble``: what may stand before it; ``late``: the stream's beginning was not
-    captured.
+    ``first`` is the handshake message that must come first (ClientHello or ServerHello), and
+    ``preamble`` the bytes that may precede it. ``late`` means that the capture missed the start.
 
-    ``broken`` is empty, or says why the bytes from offset ``broken_at`` on are no TLS.
-    ``words``: records of application data, alerts left out; those of a handshake under keys too,
-    where its end can be told by its size (elsewhere they count).
-    ``truncated``: the last record is not whole. ``skipped``: bytes of a late stream before its
-    first recognised record.
+    ``broken`` is empty, or says why the bytes from offset ``broken_at`` on are not TLS.
+    ``words`` counts the records of application data, without alerts. Encrypted handshake
+    records are excluded too when the Finished message is recognised by its size.
+    ``truncated`` means that the last record is incomplete. ``skipped`` counts the bytes of a late
+    stream before its first recognised record.
     """
 
     def __init__(self, first: int, preamble: bytes = b"", late: bool = False) -> None:
@@ -63,13 +63,13 @@ class Walker:
         self._started = False
         self._agreed = False
         self._finished = False
-        self._at = 0  # offset in the stream of what is in _held
+        self._at = 0  # the stream offset of the first byte of _held
         self._held = b""
-        self._body = 0  # bytes still to come of a record whose content does not matter
+        self._body = 0  # the bytes left to skip in a record of application data
         self._handshake = b""
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes of the direction."""
+        """Parse the next bytes."""
         if self._stopped or self.broken:
             return
         size = len(data)
@@ -81,25 +81,25 @@ class Walker:
         self._held += data[self._body :] if self._body else data
         self._body = 0
         if self._started or self._start():
-            self._walk()
+            self._parse_records()
 
     def gap(self) -> None:
-        """Stop: what follows a hole cannot be cut into records."""
+        """Stop parsing, because record boundaries are unknown after missing bytes."""
         self.finish()
         self._stopped = True
 
     def finish(self) -> None:
-        """Judge what is left at the end of the capture, or at a hole."""
+        """Check the remaining bytes at the end of the capture, or before a gap."""
         if self._stopped or self.broken:
             return
         if self._started or not self._held:
             self._conclude()
         elif self._start(last=True):
-            self._walk()
+            self._parse_records()
             self._conclude()
 
     def _conclude(self) -> None:
-        """Judge what is held after the last whole record."""
+        """Check the bytes that follow the last complete record."""
         if self.broken:
             return
         self.truncated = bool(self._body or self._held)
@@ -107,13 +107,13 @@ class Walker:
             self._break("octets qui ne commencent pas un enregistrement TLS", 0)
 
     def _start(self, last: bool = False) -> bool:
-        """Pass what may stand before the first record; False while more bytes are needed."""
+        """Skip what may precede the first record; return False while more bytes are needed."""
         if self.preamble and not self.negotiated:
             if self.preamble.startswith(self._held) and self._held != self.preamble and not last:
                 return False
             if self._held.startswith(self.preamble):
                 self.negotiated = True
-                self._pass(len(self.preamble))
+                self._skip(len(self.preamble))
                 if not self._held:
                     return False
         if self.late and not last and len(self._held) < LEAD_BYTES:
@@ -127,28 +127,28 @@ class Walker:
         """Find the first offset from which records follow one another to the end."""
         for candidate in RECORD_START.finditer(self._held, 0, LONGEST_RECORD + 3):
             offset = candidate.start()
-            whole = _chain(self._held, offset)
+            whole = _count_records(self._held, offset)
             if whole > 0 or (whole == 0 and offset == 0):
                 self.skipped = offset
-                self._pass(offset)
+                self._skip(offset)
                 self._agreed = self._held[0] != HANDSHAKE
                 return True
         self._break("aucun enregistrement TLS reconnu", 0)
         return False
 
-    def _pass(self, size: int) -> None:
+    def _skip(self, size: int) -> None:
         self._held = self._held[size:]
         self._at += size
 
     def _break(self, reason: str, offset: int) -> None:
         self.broken, self.broken_at = reason, self._at + offset
 
-    def _walk(self) -> None:
-        """Cut whole records off; of application data, only lengths are kept."""
+    def _parse_records(self) -> None:
+        """Consume the buffered records; only the length of application data is examined."""
         held, end, at = self._held, len(self._held), 0
         while end - at >= HEADER.size:
             kind, version, size = HEADER.unpack_from(held, at)
-            if not _valid(kind, version, size):
+            if not _is_valid_header(kind, version, size):
                 self._break("pas un enregistrement TLS", at)
                 return
             if kind != APPLICATION:
@@ -162,23 +162,23 @@ class Walker:
                 self._break("données sans poignée de main TLS", at)
                 return
             else:
-                self._hear(size)
+                self._count_data(size)
             self.records += 1
             at += HEADER.size + size
         self._at += min(at, end)
         self._body, self._held = max(at - end, 0), held[at:]
 
-    def _hear(self, size: int) -> None:
-        """Count a record of application data; what came until a Finished belongs to it."""
+    def _count_data(self, size: int) -> None:
+        """Count a record of application data; restart the count at the first Finished."""
         if size in FINISHED_SIZES and not self._finished:
             self._finished, self.words = True, 0
         elif size != ALERT_SIZE:
             self.words += 1
 
     def _control(self, kind: int, body: bytes) -> str:
-        """Look at a record that is not application data; return what is wrong with it."""
+        """Check a record that is not application data; return its problem, or ""."""
         if kind == ALERT:
-            # Encrypted ones (TLS 1.2) are longer: level and description are two bytes.
+            # A clear-text alert has two bytes; encrypted ones (TLS 1.2) are longer.
             if len(body) == 2:  # noqa: PLR2004
                 self.alerts.append(hello.alert_name(body[1]))
             return ""
@@ -195,7 +195,7 @@ class Walker:
             return "message TLS illisible"
 
     def _hello(self) -> str:
-        """Read the hello once it is whole; return what is wrong with it."""
+        """Parse the hello once it is complete; return its problem, or ""."""
         held = self._handshake
         if held and held[0] != self.first:
             # A late stream may begin in the middle of a handshake.
@@ -218,18 +218,18 @@ class Walker:
         return ""
 
 
-def _valid(kind: int, version: int, size: int) -> bool:
+def _is_valid_header(kind: int, version: int, size: int) -> bool:
     return (
         CHANGE_CIPHER_SPEC <= kind <= APPLICATION and version in RECORD_VERSIONS and size <= LONGEST
     )
 
 
-def _chain(data: bytes, at: int) -> int:
-    """Return how many whole records follow one another to the end, -1 if something else does."""
+def _count_records(data: bytes, at: int) -> int:
+    """Count the complete records from ``at`` to the end; return -1 if anything else is there."""
     whole = 0
     while len(data) - at >= HEADER.size:
         kind, version, size = HEADER.unpack_from(data, at)
-        if not _valid(kind, version, size):
+        if not _is_valid_header(kind, version, size):
             return -1
         at += HEADER.size + size
         whole += at <= len(data)

@@ -1,4 +1,8 @@
-"""What happens while the wire is watched: every kind of conversation that the cluster has."""
+"""Generate every kind of traffic that a cluster has, then the clear-text witness.
+
+The witness is the positive control: a deliberate clear-text exchange on every network, with a
+canary and a PROXY header. An analysis that misses it would also miss a real leak.
+"""
 
 from __future__ import annotations
 
@@ -23,32 +27,32 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.credentials import PATRONI_USER
 from citadelle.observe import alerts
 
-# Whose use is in the audit trail, the canary with it.
+# Access to this table is audited, which puts the canary in the audit trail.
 TABLE = "public.citadelle_temoin"
 SWITCHOVER_SECONDS = 60.0
 REBUILD_SECONDS = 120.0
-# A statement to cancel starts in milliseconds and ends by its own timeout otherwise.
+# The statement to cancel starts within milliseconds, and times out if it is not cancelled.
 BUSY_SECONDS = 5.0
 WRONG_PASSWORD = "mot-de-passe-volontairement-faux"  # noqa: S105  # wrong on purpose
 
 
 @dataclass
 class Scenario:
-    """The conversations, in order; ``canaries`` gathers what must never be seen in clear."""
+    """The steps of the scenario; ``canaries`` collects the values that must never be readable."""
 
     cluster: Cluster
     canary: str
     canaries: dict[str, bytes] = field(default_factory=dict)
 
     def run(self, steps: Steps) -> None:
-        """Play everything; raise CitadelleError at the first thing that does not go through."""
-        for title, play in self._scenes():
+        """Run every step in order; raise CitadelleError at the first one that fails."""
+        for title, play in self._steps():
             with steps.step(title), _as_operator_error(title):
                 play()
 
-    def _scenes(self) -> tuple[tuple[str, Callable[[], None]], ...]:
+    def _steps(self) -> tuple[tuple[str, Callable[[], None]], ...]:
         return (
-            ("Écritures et lectures par chaque entrée", self.every_entrance),
+            ("Écritures et lectures par chaque entrée", self.every_endpoint),
             ("Lecture directe dans un pod", self.direct),
             ("Mots de passe faux sur chaque port", self.wrong_passwords),
             ("Annulation de requêtes", self.cancels),
@@ -59,11 +63,11 @@ class Scenario:
             ("WAL archivé, sauvegarde", self.backup),
             ("Réplica reconstruit depuis rien", self.rebuild),
             ("Bascule planifiée", self.switchover),
-            ("Écritures et lectures après la bascule", self.every_entrance),
+            ("Écritures et lectures après la bascule", self.every_endpoint),
         )
 
-    def every_entrance(self) -> None:
-        """Write and read rows that hold the canary, by each host of each service."""
+    def every_endpoint(self) -> None:
+        """Write and read the canary through each host of each service."""
         for service in ("rw", "pooled", "ro", "pooled_ro"):
             for options in self._each_host(service):
                 with psycopg.connect(**options, autocommit=True) as connection:
@@ -71,7 +75,7 @@ class Scenario:
                     connection.execute(self._statement())
 
     def direct(self) -> None:
-        """Read as the operator's measures do, past the load balancers."""
+        """Query each PostgreSQL directly, bypassing HAProxy as the operator's measurements do."""
         s = self.cluster.settings
         for node in self.cluster.pg:
             address = str(self.cluster.topology.address(node, "pg"))
@@ -81,7 +85,7 @@ class Scenario:
                 connection.execute(self._statement())
 
     def wrong_passwords(self) -> None:
-        """Fail to enter, everywhere: refusals travel too."""
+        """Log in to each service with a wrong password, so that refusals are captured too."""
         for service in ("rw", "ro", "pooled", "pooled_ro"):
             for options in self._each_host(service):
                 with contextlib.suppress(psycopg.OperationalError):
@@ -96,7 +100,7 @@ class Scenario:
         self._browse(WRONG_PASSWORD)
 
     def cancels(self) -> None:
-        """Cancel a statement by each entrance, as older clients do in clear, then under TLS."""
+        """Cancel a statement on each endpoint, in clear text like older clients, then over TLS."""
         for service in ("rw", "pooled", "ro", "pooled_ro"):
             for options in self._each_host(service):
                 with psycopg.connect(**options, autocommit=True) as connection:
@@ -104,16 +108,16 @@ class Scenario:
                     self._cancel(connection, partial(connection.cancel_safe, timeout=BUSY_SECONDS))
 
     def pages(self) -> None:
-        """Read the page of each load balancer, and that of the supervision."""
+        """Fetch the web page of each HAProxy and of the monitoring node."""
         self._browse()
 
     def alert(self) -> None:
-        """Tell the house of one, by mail and by its webhook."""
+        """Send a test alert by mail and by webhook."""
         if refused := [way for way, taken in alerts.trial(self.cluster).items() if not taken]:
             raise CitadelleError(f"Alerte refusée : {', '.join(refused)}.")
 
     def patch(self) -> None:
-        """Change what every member reads, and put it back."""
+        """Change Patroni's dynamic configuration, then restore it."""
         patroni = Patroni(self.cluster)
         leader = patroni.require_leader()
         key = "maximum_lag_on_failover"
@@ -125,7 +129,7 @@ class Scenario:
             answer.raise_for_status()
 
     def compaction(self) -> None:
-        """Log in as both users, and compact as root."""
+        """Log in to etcd as Patroni and as root, and compact it as root."""
         s = self.cluster.settings
         etcd = Etcd(self.cluster)
         etcd.login(PATRONI_USER, s.etcd_patroni_password.reveal())
@@ -136,16 +140,16 @@ class Scenario:
         etcd.call("/kv/compaction", {"revision": revision})
 
     def backup(self) -> None:
-        """Send WAL to the repository, and have it read a PostgreSQL."""
+        """Archive WAL to the repository and take an incremental backup."""
         if self.cluster.topology.backup:
             backups.flush(self.cluster)
             backups.take(self.cluster, "incr", lambda _: None)
 
     def rebuild(self) -> None:
-        """Wipe one replica that is not synchronous, and wait until it follows again."""
+        """Reinitialize an asynchronous replica, and wait until it is streaming again."""
         patroni = Patroni(self.cluster)
         node = next(m.name for m in patroni.members() if m.role == "replica")
-        before = self._system_start(patroni, node)
+        before = self._postmaster_start(patroni, node)
         answer = patroni.request(
             node, "POST", "/reinitialize", body={"force": True}, auth=patroni.auth
         )
@@ -156,13 +160,15 @@ class Scenario:
             if states.get(node) != "streaming":
                 return states.get(node, "absent")
             return (
-                None if self._system_start(patroni, node) not in ("", before) else "ancien serveur"
+                None
+                if self._postmaster_start(patroni, node) not in ("", before)
+                else "ancien serveur"
             )
 
         wait_until(missing, f"Reconstruction de {node}", REBUILD_SECONDS)
 
     def switchover(self) -> None:
-        """Give the leadership to the synchronous standby."""
+        """Switch over to the synchronous standby."""
         patroni = Patroni(self.cluster)
         leader = patroni.require_leader()
         target = next(m.name for m in patroni.members() if m.role == "sync_standby")
@@ -186,7 +192,7 @@ class Scenario:
         connection.execute(sql.SQL("INSERT INTO {} VALUES (%s)").format(table), [self.canary])
 
     def _statement(self) -> sql.Composed:
-        """Return a statement whose very text holds the canary."""
+        """Return a statement whose SQL text contains the canary."""
         return sql.SQL("SELECT {} AS texte").format(sql.Literal(self.canary))
 
     def _cancel(self, connection: psycopg.Connection[Any], cancel: Callable[[], None]) -> None:
@@ -211,14 +217,14 @@ class Scenario:
                     server_name=point.node, auth=(user, wrong or password.reveal()),
                 )  # fmt: skip
 
-    def _system_start(self, patroni: Patroni, node: str) -> str:
+    def _postmaster_start(self, patroni: Patroni, node: str) -> str:
         """Return when a node's PostgreSQL started: it differs once the node was rebuilt."""
         return str(patroni.state(node).get("postmaster_start_time") or "")
 
 
 @contextlib.contextmanager
 def _as_operator_error(title: str) -> Iterator[None]:
-    """Say which conversation did not go through, instead of a traceback."""
+    """Turn a database or HTTP error into a CitadelleError that names the step."""
     try:
         yield
     except (psycopg.Error, httpx.HTTPError) as error:

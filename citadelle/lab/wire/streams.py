@@ -1,7 +1,7 @@
-"""TCP streams put together again: both directions' bytes, in order, as the ends saw them.
+"""Reassemble TCP streams: the bytes of both directions, in order, as the peers received them.
 
-One stream is a pair of addresses and ports from one SYN to the next. What was captured late,
-twice or never is expected: retransmissions, overlaps, 32-bit wrap, losses (RFC 9293, 3.4).
+A stream is a pair of addresses and ports, from one SYN to the next. Reassembly handles reordering,
+retransmissions, overlaps, 32-bit wraparound and lost segments (RFC 9293, 3.4).
 """
 
 from __future__ import annotations
@@ -13,33 +13,33 @@ from typing import Generic, Protocol, TypeVar
 from citadelle.lab.wire.packets import ACK, FIN, RST, SYN, Segment
 
 WRAP, HALF = 1 << 32, 1 << 31
-# How many bytes may wait for an earlier one before it is called lost: more than the kernel's
-# largest default receive window (tcp_rmem, 6 MiB), which no sender may exceed.
+# A missing segment counts as lost once this many later bytes are buffered. That is more than the
+# kernel's largest default receive window (tcp_rmem, 6 MiB), which no sender may exceed.
 WAITING_BYTES = 8 << 20
 FIRST_BYTES = 16
 
 
 class Consumer(Protocol):
-    """What looks at one direction's bytes as they come."""
+    """A receiver of the reassembled bytes of one direction."""
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes of the direction."""
+        """Receive the next bytes."""
 
     def gap(self) -> None:
-        """Learn that bytes are missing between what was fed and what will be."""
+        """Handle missing bytes between the previous call to ``feed`` and the next."""
 
     def finish(self) -> None:
-        """Learn that nothing more comes."""
+        """Handle the end of the stream."""
 
 
 Content = TypeVar("Content", bound=Consumer)
 
 
 class Direction(Generic[Content]):
-    """One direction of a stream: hands its bytes on in order, keeps none that it has handed on.
+    """One direction of a stream, which delivers bytes in order and does not retain them.
 
-    ``total`` counts the bytes handed on; ``lost`` those that were acknowledged or preceded
-    others, and were never captured; ``gaps`` in how many places.
+    ``total`` counts the delivered bytes. ``lost`` counts those that were never captured although
+    they were acknowledged or followed by others, and ``gaps`` the number of such ranges.
     """
 
     def __init__(self, content: Content) -> None:
@@ -54,12 +54,12 @@ class Direction(Generic[Content]):
         self._waiting = 0
 
     def start(self, seq: int) -> None:
-        """Learn the sequence number of the first byte; only the first call counts."""
+        """Set the sequence number of the first byte; later calls are ignored."""
         if self.base is None:
             self.base = seq % WRAP
 
     def push(self, seq: int, payload: bytes) -> None:
-        """Take one segment's payload."""
+        """Deliver a segment's payload, or buffer it if earlier bytes are missing."""
         self.start(seq)
         ahead = self._ahead(seq)
         if ahead <= 0:
@@ -76,17 +76,17 @@ class Direction(Generic[Content]):
             self._skip()
 
     def acknowledge(self, ack: int) -> None:
-        """Learn that the other end has everything before ``ack``."""
+        """Record that the peer has received every byte before ``ack``."""
         if self.base is not None:
             self.acked = max(self.acked, self.position + self._ahead(ack))
 
     def conclude(self, seq: int) -> None:
-        """Learn that the last byte is the one before ``seq``, a FIN's sequence number."""
+        """Record a FIN with sequence number ``seq``."""
         self.finished = True
         self.acknowledge(seq + 1)
 
     def finish(self) -> None:
-        """Give up waiting for what is missing; nothing more comes."""
+        """End the direction: deliver the buffered bytes and count the missing ones as lost."""
         while self._pending:
             self._skip()
         # A FIN takes one sequence number and is acknowledged like a byte.
@@ -110,7 +110,7 @@ class Direction(Generic[Content]):
         self.content.feed(data)
 
     def _drain(self) -> None:
-        """Hand on what waited for the bytes that just came."""
+        """Deliver the buffered segments that are now in order."""
         for where in sorted(self._pending):
             if where > self.position:
                 return
@@ -119,7 +119,7 @@ class Direction(Generic[Content]):
             self._deliver(data[self.position - where :])
 
     def _skip(self) -> None:
-        """Go on behind the first gap."""
+        """Count the first gap as lost and resume after it."""
         self._lose(min(self._pending) - self.position)
         self._drain()
 
@@ -132,7 +132,7 @@ class Direction(Generic[Content]):
 
 @dataclass(frozen=True)
 class Ends:
-    """The four numbers of a stream, the client first; addresses are packed."""
+    """The addresses (packed) and ports of a stream's client and server."""
 
     client: bytes
     client_port: int
@@ -142,7 +142,7 @@ class Ends:
 
 @dataclass
 class Stream(Generic[Content]):
-    """One connection; ``opened_before``: its SYN was not captured, ``isn`` is then None.
+    """A TCP connection; ``isn`` is None if its SYN was not captured.
 
     ``start`` is the time of its first packet, in seconds since 1970.
     """
@@ -161,7 +161,7 @@ class Stream(Generic[Content]):
         return self.isn is None
 
     def take(self, s: Segment, from_client: bool) -> None:
-        """Take one segment of this stream."""
+        """Process one segment of this stream."""
         mine, other = (self.up, self.down) if from_client else (self.down, self.up)
         syn = bool(s.flags & SYN)
         if syn:
@@ -181,8 +181,8 @@ class Stream(Generic[Content]):
 class Streams(Generic[Content]):
     """Every stream of one capture, in the order of their first packets.
 
-    ``contents`` makes what looks at the two directions of a new stream, the client's first, from
-    its ends and whether its beginning is missing. ``server_ports`` tells who is the client then.
+    ``contents`` creates the two consumers of a new stream, the client's first, from its socket
+    pair and whether its start was missed. In that case ``server_ports`` identifies the server.
     """
 
     def __init__(
@@ -222,11 +222,11 @@ class Streams(Generic[Content]):
         forward: tuple[bytes, int, bytes, int],
         backward: tuple[bytes, int, bytes, int],
     ) -> None:
-        """Open a stream at its SYN, or at the answer when the SYN itself was missed."""
+        """Open a stream at its SYN, or at the SYN-ACK if the SYN was missed."""
         key, isn = (backward, s.ack - 1) if s.flags & ACK else (forward, s.seq)
         known = self._live.get(key)
         if known is not None and known.isn == isn % WRAP:
-            return  # sent again
+            return  # a retransmission
         self._live.pop(forward, None)
         self._live.pop(backward, None)
         self._open(s, Ends(*key), isn % WRAP)
@@ -237,7 +237,7 @@ class Streams(Generic[Content]):
         forward: tuple[bytes, int, bytes, int],
         backward: tuple[bytes, int, bytes, int],
     ) -> Stream[Content]:
-        """Open a stream in its middle: the server is where a known port is, else the lower."""
+        """Open a stream whose start was missed; the server has the known port, or the lower."""
         known = [port in self._server_ports for port in (s.source_port, s.target_port)]
         to_server = known[1] if known[0] != known[1] else s.target_port < s.source_port
         return self._open(s, Ends(*(forward if to_server else backward)), None)

@@ -1,4 +1,4 @@
-"""What was seen of each row of the flow table, for people and for programs."""
+"""Summarise the captured streams by row of the flow table."""
 
 from __future__ import annotations
 
@@ -9,22 +9,20 @@ from datetime import UTC, datetime
 from typing import Any
 
 from citadelle.lab.wire.judgement import Judgement
-from citadelle.lab.wire.neighbours import Neighbour
 from citadelle.model.network.flows import FLOWS, Flow
 from citadelle.model.topology import Topology
 
-# The cluster that is watched has no second repository, no server to leave, no directory.
+# The captured cluster has no second backup repository, no server to import from and no LDAP.
 ABSENT = ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT", "LDAP_PORT")
 WATCHED = tuple(flow for flow in FLOWS if flow.port not in ABSENT)
 
 
 @dataclass(frozen=True)
 class Row:
-    """One flow: how many streams of each kind, their bytes, what they negotiated.
+    """The totals of one flow: streams by kind, bytes, and negotiated versions and suites.
 
-    ``number`` is the TCP port; ``late`` counts streams that were open before the capture, whose
-    version is unknown; ``talking`` those in which both ends sent application data; ``faulty``
-    those with a problem.
+    ``number`` is the TCP port. ``late`` counts the streams opened before the capture, whose version
+    is unknown, ``talking`` those with application data both ways, ``faulty`` those with a problem.
     """
 
     flow: Flow
@@ -39,21 +37,21 @@ class Row:
 
     @property
     def streams(self) -> int:
-        """How many streams there were, of whatever kind."""
+        """The number of streams of all kinds."""
         return sum(self.kinds.values())
 
     @property
     def exercised(self) -> bool:
-        """Tell whether at least one of them carried something both ways, under TLS."""
+        """Tell whether at least one stream carried application data both ways over TLS."""
         return self.talking > 0
 
     def as_json(self) -> dict[str, Any]:
-        """Return the row under stable keys."""
+        """Return the summary as JSON data with stable keys."""
         return asdict(self) | {"streams": self.streams, "exercised": self.exercised}
 
 
 def rows(topology: Topology, streams: Iterable[Judgement]) -> tuple[Row, ...]:
-    """Return one row per flow of the table, in its order."""
+    """Return one summary per observed flow, in the order of the flow table."""
     streams = list(streams)
     return tuple(
         _row(flow, flow.number(topology), [v for v in streams if v.place.flow == flow])
@@ -76,12 +74,12 @@ def _row(flow: Flow, number: int, streams: list[Judgement]) -> Row:
 
 
 def _counts(values: Iterable[str]) -> dict[str, int]:
-    """Count what is not empty, in alphabetical order."""
+    """Count the non-empty values, in alphabetical order."""
     return dict(sorted(Counter(str(value) for value in values if value).items()))
 
 
 def as_row(judgement: Judgement) -> dict[str, Any]:
-    """Return one stream under stable keys."""
+    """Return one stream as JSON data with stable keys."""
     place = judgement.place
     found = asdict(judgement)
     del found["place"]
@@ -99,8 +97,3 @@ def as_row(judgement: Judgement) -> dict[str, Any]:
         **found,
         "start": datetime.fromtimestamp(judgement.start, UTC).isoformat(timespec="milliseconds"),
     }
-
-
-def plain(neighbour: Neighbour) -> dict[str, Any]:
-    """Return one sort of neighbourhood traffic under stable keys."""
-    return asdict(neighbour)

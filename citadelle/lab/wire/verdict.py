@@ -1,10 +1,10 @@
-"""The verdict on the captures of a whole cluster: one per network, and the table of flows."""
+"""Analyse the captures of all of a cluster's networks, and summarise them by allowed flow."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import cache
 from ipaddress import ip_address
 from pathlib import Path
@@ -17,22 +17,22 @@ from citadelle.lab.wire.judgement import Content, Fault, Judgement, Kind, Place,
 from citadelle.lab.wire.neighbours import Neighbour, Neighbourhood
 from citadelle.lab.wire.packets import Segment
 from citadelle.lab.wire.streams import Ends, Streams
-from citadelle.lab.wire.summary import WATCHED, Row, as_row, plain, rows
+from citadelle.lab.wire.summary import WATCHED, Row, as_row, rows
 from citadelle.model.network import flows
 from citadelle.model.network.flows import Flow
 from citadelle.model.topology import Topology
 from citadelle.model.topology.networks import NETWORKS
 
-# All that is wrong with the deliberate clear-text exchange, which the detector must see.
+# The analysis must find all of these faults in the witness, the deliberate clear-text exchange.
 WITNESS_FAULTS = frozenset({Fault.NOT_LISTED, Fault.CLEAR, Fault.CANARY, Fault.PROXY})
 
 
 @dataclass(frozen=True)
 class Result:
-    """What the captures show; ``streams`` without the witnesses, which are ``witnesses``.
+    """The result of the analysis; the witness streams are in ``witnesses``, not in ``streams``.
 
-    ``expected`` are the flows that the scenario had to exercise, ``canaries`` the labels of what
-    was searched in every byte.
+    ``expected`` lists the flows that the scenario had to exercise, and ``canaries`` the labels of
+    the values that were searched for.
     """
 
     cluster: str
@@ -51,18 +51,18 @@ class Result:
 
     @property
     def sessions(self) -> Counter[str]:
-        """How many TLS streams negotiated each version; none is known of those opened before."""
+        """The number of TLS streams by version, which is empty for those already open."""
         return Counter(v.version for v in self.streams if v.kind is Kind.TLS)
 
     @property
     def idle(self) -> tuple[Flow, ...]:
-        """The flows of the table in which no stream carried something both ways, under TLS."""
+        """The flows in which no stream carried application data both ways over TLS."""
         used = {v.place.flow for v in self.streams if v.talked}
         return tuple(flow for flow in WATCHED if flow not in used)
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """Everything that is wrong, one French sentence each; empty when the proof holds."""
+        """Every problem, as one French sentence each; empty when the proof holds."""
         found = [
             f"{network} : le détecteur n'a pas vu son témoin"
             for network, count in self.witnessed.items()
@@ -88,7 +88,7 @@ class Result:
         return tuple(found)
 
     def as_json(self) -> dict[str, Any]:
-        """Return the result under stable keys; nothing in it is a canary's value."""
+        """Return the result as JSON data with stable keys, without any canary's value."""
         return {
             "cluster": self.cluster,
             "proven": not self.problems,
@@ -98,7 +98,7 @@ class Result:
             "flows": [row.as_json() | {"expected": row.flow in self.expected} for row in self.rows],
             "streams": [as_row(found) for found in self.streams],
             "witness_streams": [as_row(found) for found in self.witnesses],
-            "neighbours": [plain(neighbour) for neighbour in self.neighbours],
+            "neighbours": [asdict(neighbour) for neighbour in self.neighbours],
         }
 
 
@@ -109,15 +109,15 @@ def analyse(
     witness_port: int,
     expected: Collection[Flow] = WATCHED,
 ) -> Result:
-    """Judge every packet of the captures, one per network.
+    """Check every packet of the captures, which are given by network.
 
-    ``canaries`` are searched everywhere and shown by their label only; ``witness_port`` is where
-    the deliberate clear-text exchange went, on every network; ``expected`` are the flows that
-    must have been exercised.
+    ``canaries`` are searched for everywhere and reported only by label. ``witness_port`` is the
+    port of the deliberate clear-text exchange. ``expected`` lists the flows that must have been
+    exercised.
 
     Raises:
-        CitadelleError: when a capture cannot be read whole, a network or a canary is not usable,
-            or the witness went to a port of the table.
+        CitadelleError: a capture is unreadable or truncated, a network is unknown, a canary is too
+            short, or the witness port is in the flow table.
     """
     if witness_port in flows.ports(topology):
         raise CitadelleError(
@@ -125,19 +125,19 @@ def analyse(
         )
     if unknown := set(captures) - set(NETWORKS):
         raise CitadelleError(f"Réseau inconnu : {', '.join(sorted(unknown))}.")
-    needles = Canaries(canaries)
+    searched = Canaries(canaries)
     streams: list[Judgement] = []
     neighbours: list[Neighbour] = []
     for network in (name for name in NETWORKS if name in captures):
-        found, around = _network(topology, network, captures[network], needles)
+        found, others = _analyse_network(topology, network, captures[network], searched)
         streams += found
-        neighbours += around
+        neighbours += others
     witnesses = [v for v in streams if _is_witness(v, witness_port)]
-    heard = {(v.place.network, v.place.target_address) for v in witnesses}
+    witnessed = {(v.place.network, v.place.target_address) for v in witnesses}
     judged = tuple(
         v
         for v in streams
-        if not (_is_witness(v, witness_port) or _is_knock(v, witness_port, heard))
+        if not (_is_witness(v, witness_port) or _is_early_attempt(v, witness_port, witnessed))
     )
     return Result(
         topology.settings.cluster_name,
@@ -154,39 +154,41 @@ def _is_witness(judgement: Judgement, port: int) -> bool:
     return judgement.place.port == port and judgement.faults >= WITNESS_FAULTS
 
 
-def _is_knock(judgement: Judgement, port: int, heard: Collection[tuple[str, str]]) -> bool:
-    """Tell an attempt to reach a witness that did not listen yet: nothing was said."""
+def _is_early_attempt(
+    judgement: Judgement, port: int, witnessed: Collection[tuple[str, str]]
+) -> bool:
+    """Tell whether this is an empty attempt to connect to a witness that was not yet listening."""
     place = judgement.place
     silent = not judgement.bytes_up + judgement.bytes_down
-    return silent and place.port == port and (place.network, place.target_address) in heard
+    return silent and place.port == port and (place.network, place.target_address) in witnessed
 
 
-def _network(
-    topology: Topology, network: str, capture: Path, needles: Canaries
+def _analyse_network(
+    topology: Topology, network: str, capture: Path, canaries: Canaries
 ) -> tuple[list[Judgement], list[Neighbour]]:
-    """Judge one capture."""
+    """Check one network's capture; return its stream verdicts and its non-TCP totals."""
 
     @cache
     def place(ends: Ends) -> Place:
         return locate(topology, network, ends)
 
-    def look(ends: Ends, late: bool) -> tuple[Content, Content]:
+    def consumers(ends: Ends, late: bool) -> tuple[Content, Content]:
         flow = place(ends).flow
-        return contents(needles, flow is not None and flow.postgres, late)
+        return contents(canaries, flow is not None and flow.postgres, late)
 
-    streams = Streams(look, flows.ports(topology))
-    around = Neighbourhood(topology, network, needles)
+    streams = Streams(consumers, flows.ports(topology))
+    others = Neighbourhood(topology, network, canaries)
     for packet in packets.read(capture):
         if isinstance(packet, Segment):
             streams.feed(packet)
         else:
-            around.feed(packet)
-    found = [judge(stream, place(stream.ends), needles) for stream in streams.finish()]
-    return found, around.rows()
+            others.feed(packet)
+    found = [judge(stream, place(stream.ends), canaries) for stream in streams.finish()]
+    return found, others.rows()
 
 
 def locate(topology: Topology, network: str, ends: Ends) -> Place:
-    """Return who the two ends of a stream are, and the row of the table that allows it."""
+    """Identify the two endpoints of a stream, and the row of the flow table that allows it."""
     source, target = ip_address(ends.client), ip_address(ends.server)
     client = flows.party(topology, network, source)
     server = flows.party(topology, network, target)

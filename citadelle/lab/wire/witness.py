@@ -1,8 +1,4 @@
-"""The positive control: what must not exist, put on every network on purpose.
-
-A clear-text exchange that carries a canary and a PROXY header; if the analysis does not find it
-on each network, it would not have found anything else either.
-"""
+"""Send the positive control: a clear-text canary and PROXY header on every network."""
 
 from __future__ import annotations
 
@@ -20,7 +16,7 @@ from citadelle.model.settings import FIELDS
 from citadelle.model.topology import Topology
 from citadelle.model.topology.networks import NETWORKS
 
-# Not a port of the cluster; the first free one from here.
+# The witness uses the first port from this one that the cluster does not use.
 FIRST_PORT = 9999
 START_SECONDS = 20.0
 
@@ -37,19 +33,19 @@ def port(topology: Topology) -> int:
 
 
 def speak(cluster: Cluster, canary: bytes) -> None:
-    """Send the canary in clear to a container on every network of the cluster."""
-    with _listening(cluster) as addresses:
+    """Send the witness, a PROXY header and the canary in clear text, on every network."""
+    with _echo_server(cluster) as addresses:
         for address in addresses.values():
-            _say(address, port(cluster.topology), PROXY_V2 + canary + b"\n")
+            _send_until_echoed(address, port(cluster.topology), PROXY_V2 + canary + b"\n")
 
 
 @contextlib.contextmanager
-def _listening(cluster: Cluster) -> Iterator[dict[str, str]]:
-    """Yield the address of the witness on each network."""
+def _echo_server(cluster: Cluster) -> Iterator[dict[str, str]]:
+    """Run the witness's echo server, and yield its address on each network."""
     name = cluster.topology.container("temoin")
     image = images.name(cluster.topology, "tools")
     listener = Confined(image, f"{cluster.name}_{NETWORKS[0]}", name=name, labels=labels(cluster))
-    # Answers what it hears: both directions carry the canary.
+    # The server echoes its input, so that both directions carry the canary.
     listener.spawn("socat", f"TCP-LISTEN:{port(cluster.topology)},fork,reuseaddr", "EXEC:cat")
     try:
         for network in NETWORKS[1:]:
@@ -60,12 +56,12 @@ def _listening(cluster: Cluster) -> Iterator[dict[str, str]]:
         engine.containers.remove(name)
 
 
-def _say(address: str, number: int, words: bytes) -> None:
+def _send_until_echoed(address: str, number: int, payload: bytes) -> None:
     def missing() -> str | None:
         try:
             with socket.create_connection((address, number), START_SECONDS) as connection:
-                connection.sendall(words)
-                return None if connection.recv(len(words)) else "pas d'écho"
+                connection.sendall(payload)
+                return None if connection.recv(len(payload)) else "pas d'écho"
         except OSError as error:
             return str(error)
 

@@ -15,11 +15,14 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from citadelle.base import files
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
+from citadelle.lab.sandbox import LOG_LINES
 
 # Named deadlines, in seconds, for a loaded machine of two cores.
 MACHINE_SECONDS = 30
@@ -54,6 +57,24 @@ exec python3 -c 'import signal
 signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 while True: signal.pause()'
 """
+LOGS = f"""
+engine=docker; command -v dockerd > /dev/null || engine=podman
+for name in $($engine ps --all --format '{{{{.Names}}}}'); do
+  echo "==> $name <=="; $engine logs --tail {LOG_LINES} "$name"
+done
+"""
+# The machines and servers that are powered on, by the folder of their disk.
+POWERED = {}
+
+
+def save_logs(path: Path) -> None:
+    """Write the end of the log of each container of the machines that are on, if there are any."""
+    lines = []
+    for state, machine in POWERED.items():
+        with suppress(subprocess.TimeoutExpired, OSError, IndexError):  # it is frozen, or gone
+            lines += [f"=== {state.name} ===", machine.run("sh", "-c", LOGS, seconds=120).stdout]
+    if lines:
+        files.replace(path, "\n".join(lines).encode(), 0o600)
 
 
 @dataclass
@@ -95,6 +116,7 @@ class Machine:
         places = map(str, (self.plugged, self.state, ROOT, self.system or ""))
         layout = ["sh", "-c", BOOT, "sh", *places, json.dumps(self.settings)]
         self.init = held(["--mount", "--net", "--pid", "--ipc", "--uts"], layout)
+        POWERED[self.state] = self
 
     def run(
         self, *argv: str, cwd: str = "/", seconds: float = COMMAND_SECONDS
@@ -137,6 +159,7 @@ class Machine:
 
     def cut_power(self) -> None:
         """End every process at once; the disk stays as it is."""
+        POWERED.pop(self.state, None)
         # Its first process: unshare, which waits for it, ends once the whole machine is gone.
         os.kill(self.pid, signal.SIGKILL)
         for process in (self.init, *([self.engine] if self.engine else [])):

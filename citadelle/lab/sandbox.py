@@ -1,21 +1,26 @@
-"""A cluster beside the user's: its own home, name, networks and ports, all taken from what is free.
+"""Prepare a test cluster beside the user's, with its own home, name, networks and ports.
 
-Every inside port and every user differs from its default too, so that one written twice in the
-project cannot go unnoticed.
+Every internal port and every user name differs from its default too, so that a value that is
+hard-coded anywhere in the project makes a test fail.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network
+from pathlib import Path
+
+from dotenv import dotenv_values
 
 from citadelle import pki
 from citadelle.apply import teardown
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import SITE, Home
+from citadelle.base.workspace import HOME_VARIABLE, SITE, Home
 from citadelle.clients import engine
 from citadelle.machines import site
 from citadelle.model import env
@@ -26,10 +31,12 @@ from citadelle.observe.operations import dr_state, upgrade_state
 # Below Linux's ephemeral range (32768), so that no outgoing connection takes one meanwhile.
 PUBLISHED_PORTS = range(20000, 32000)
 INSIDE_PORT_SHIFT = 11000
-# No user's name is a word of a protocol then: "postgres" stands in every TLS ClientHello of libpq.
+# With it, no user name is also a word of a protocol: libpq sends "postgres" in every ClientHello.
 USER_SUFFIX = "_apart"
 # Set by the verification for each stage, and kept in the sandboxes that the stage prepares.
 RUN_VARIABLE, RUN_FILE = "CITADELLE_STAGE_RUN", "stage-run"
+# Set by the verification too: the folder where the logs of a stage's clusters are kept.
+LOGS_VARIABLE, LOG_LINES = "CITADELLE_STAGE_LOGS", 500
 SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 
 
@@ -38,11 +45,32 @@ def home(purpose: str) -> Home:
     return Home(SITE / "build" / purpose)
 
 
-def made_by(run: str) -> dict[Home, list[str]]:
-    """Return the sandboxes that one run of a stage has prepared, each with its containers."""
+def made_by(run: str) -> list[Home]:
+    """Return the sandboxes that one run of a stage has prepared."""
     marks = (file for file in SITE.glob(f"build/*/{RUN_FILE}") if file.read_text() == run)
-    purposes = (file.parent.name for file in marks)
-    return {home(one): engine.names("container", cluster=_name(one)) for one in purposes}
+    return [home(file.parent.name) for file in marks]
+
+
+def used_by(environment: Mapping[str, str]) -> list[Home]:
+    """Return the clusters of the stage that has these variables: its own, and the shared one."""
+    shared = [Home(Path(path))] if (path := environment.get(HOME_VARIABLE)) else []
+    return [*made_by(environment[RUN_VARIABLE]), *shared]
+
+
+def save_logs(homes: Iterable[Home], path: Path) -> None:
+    """Append to a file the end of the log of each container that these clusters have here."""
+    lines = []
+    for place in homes:
+        # Not `Cluster.load`: a test may have made the files invalid on purpose.
+        cluster = dotenv_values(place.env_file).get("CLUSTER_NAME") or _name(place.path.name)
+        try:
+            for name in engine.names("container", cluster=cluster):
+                lines += [f"==> {name} <==", engine.logs(name, lines=LOG_LINES)]
+        except CitadelleError as error:
+            lines.append(str(error))
+    if lines:
+        earlier = path.read_bytes() if path.is_file() else b""
+        files.replace(path, earlier + "\n".join([*lines, ""]).encode(), 0o600)
 
 
 def prepare(
@@ -50,8 +78,7 @@ def prepare(
 ) -> Cluster:
     """Remove what an interrupted run left, then write new settings and certificates.
 
-    ``variables`` are those of ``.env`` that the purpose wants otherwise, ``places`` what it wants
-    otherwise in ``machines.yml``.
+    ``variables`` override those of ``.env``, and ``places`` the keys of ``machines.yml``.
     """
     place = home(purpose)
     remove(place)
@@ -67,6 +94,9 @@ def prepare(
 
 def remove(place: Home) -> list[str]:
     """Destroy the sandbox's cluster, if any; its images stay for the next run."""
+    # A fixture that fails removes its cluster before pytest reports the failure.
+    if sys.exception() and (logs := os.environ.get(LOGS_VARIABLE)):
+        save_logs([place], Path(logs) / f"{place.path.name}.log")
     dr_state.forget(place)
     upgrade_state.forget(place)
     if not (place.pki / "server" / "ca.crt").is_file():
@@ -79,7 +109,7 @@ def remove(place: Home) -> list[str]:
 
 
 def _name(purpose: str) -> str:
-    """Return a name of this checkout's own: two checkouts verify side by side."""
+    """Return a name that is unique to this checkout, so that two can verify side by side."""
     return f"{purpose}-{hashlib.sha256(str(SITE).encode()).hexdigest()[:8]}"
 
 

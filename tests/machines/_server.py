@@ -20,7 +20,7 @@ from pathlib import Path
 from citadelle.base.progress import wait_until
 from citadelle.deploy import debian
 from citadelle.model.settings import Settings
-from tests.machine import COMMAND_SECONDS, PATH, child, held
+from tests.machine import COMMAND_SECONDS, PATH, POWERED, child, held
 
 ACCOUNT, PASSWORD = "exploitant", "l'été de $USER"
 QUIET = "PODMAN_IGNORE_CGROUPSV1_WARNING=1"
@@ -174,6 +174,7 @@ class Server:
             words = (self.system, self.state, self.name, self.interface, card, self.switch)
             argv = ["sh", "-c", LAUNCH, "sh", *map(str, (*words, *self._cgroups()))]
             self.launcher = held(["--mount", "--pid", "--net"], argv)
+            POWERED[self.state] = self
 
     def boot(self) -> None:
         """Start it unless it runs, and wait until systemd has started everything."""
@@ -199,6 +200,7 @@ class Server:
             os.kill(child(self.launcher.pid), signal.SIGKILL)
         self.launcher.communicate()
         self.launcher = None
+        del POWERED[self.state]
         subprocess.run(["find", *self._cgroups(), "-type", "d", "-delete"], check=True)
 
     @property

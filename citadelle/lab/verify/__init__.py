@@ -1,0 +1,1 @@
+"""`nox -s verify`: choose the stages, run them, and keep their results."""

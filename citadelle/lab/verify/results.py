@@ -1,20 +1,22 @@
-"""The results of the verification's stages, kept for each source tree as they end."""
+"""Keep the result of each stage and of each test module, with the digest of its inputs."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import tomllib
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from citadelle.base import files
-from citadelle.base.workspace import ROOT
+
+# Tells tests/stage_plugin.py which modules to run, and where to keep their results.
+MODULES_VARIABLE = "CITADELLE_STAGE_MODULES"
 
 
 @dataclass(frozen=True)
-class Stage:
-    """How one stage ended; ``problem`` is empty when it passed."""
+class Result:
+    """How a stage or a test module ended; ``problem`` is empty when it passed."""
 
     name: str
     seconds: float
@@ -22,46 +24,48 @@ class Stage:
     failed: int = 0
     skipped: int = 0
     problem: str = ""
-    # By an earlier run on the same tree.
+    # The result comes from an earlier run on the same inputs.
     resumed: bool = False
 
 
-def tree(root: Path = ROOT) -> str:
-    """Return the digest of what the wheel holds, committed or not; a bundle has no git."""
-    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
-    wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
-    paths = {root / name for name in wheel["force-include"]}
-    paths |= {path for name in wheel["only-include"] for path in (root / name).rglob("*")}
-    rows = [
-        (str(path.relative_to(root)), files.mode(path), files.digest(path, "sha256"))
-        for path in sorted(paths)
-        if path.is_file() and "__pycache__" not in path.parts
-    ]
-    return hashlib.sha256(json.dumps(rows).encode()).hexdigest()[:12]
-
-
+@dataclass(frozen=True)
 class Results:
-    """One file for each stage; ``scope`` says which of its tests ran, and on which images."""
+    """The last results of one stage: one file for the stage, and one for each of its modules."""
 
-    def __init__(self, reports: Path) -> None:
-        self.tree = tree()
-        self.folder = reports / "verify" / self.tree
-        self.folder.mkdir(parents=True, exist_ok=True)
+    folder: Path
 
-    def passed(self, name: str, scope: str) -> Stage | None:
-        """Return the stage if its last run passed, with the same scope."""
+    @classmethod
+    def of(cls, reports: Path, stage: str, scope: str) -> Results:
+        """Return those of a scope, which says which tests ran and on which images."""
+        return cls(reports / "verify" / stage / hashlib.sha256(scope.encode()).hexdigest()[:8])
+
+    def passed(self, name: str, key: str) -> Result | None:
+        """Return the last result if it is a pass on the inputs that have this digest."""
+        kept, result = self._read(name)
+        return result if result and kept == key and not result.problem else None
+
+    def failed(self, name: str) -> bool:
+        """Tell whether the last run failed or was interrupted, whatever its inputs were."""
+        result = self._read(name)[1]
+        return bool(result and result.problem)
+
+    def keep(self, result: Result, key: str) -> None:
+        """Replace the last result."""
+        text = json.dumps(asdict(result) | {"key": key}, ensure_ascii=False)
+        files.replace(self._file(result.name), text.encode())
+
+    def forget_passes(self, names: Iterable[str]) -> None:
+        """Remove the results that are passes; a failure still says what to run first."""
+        for name in names:
+            if not self.failed(name):
+                self._file(name).unlink(missing_ok=True)
+
+    def _read(self, name: str) -> tuple[str, Result | None]:
         try:
             row = json.loads(self._file(name).read_text(encoding="utf-8"))
-            same = row.pop("scope") == scope
-            stage = Stage(**row | {"resumed": True})
+            return row.pop("key"), Result(**row | {"resumed": True})
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
-            return None
-        return stage if same and not stage.problem else None
-
-    def keep(self, stage: Stage, scope: str) -> None:
-        """Replace what is known of a stage."""
-        row = asdict(stage) | {"scope": scope}
-        files.replace(self._file(stage.name), json.dumps(row, ensure_ascii=False).encode())
+            return "", None
 
     def _file(self, name: str) -> Path:
-        return self.folder / f"{name}.json"
+        return self.folder / f"{Path(name).stem}.json"

@@ -1,44 +1,47 @@
-"""What can be proven, in one run (`nox -s verify`): the heart of it, or everything.
+"""Run the stages of `nox -s verify`, going on after a failure, and write the report.
 
-Uses this checkout's cluster if it is running, and leaves it; otherwise brings up one of its own
-beside whatever runs, and removes it afterwards. Goes on past a failing stage.
+The tests use this checkout's cluster if it is running, and leave it running. Otherwise they get a
+sandbox beside whatever else runs, which is removed afterwards.
 """
 
 from __future__ import annotations
 
+import compileall
+import json
 import os
 import secrets
+import shutil
 import signal
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
 from citadelle.apply import bootstrap
-from citadelle.base import files, pages, progress
+from citadelle.base import pages, progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
+from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, ROOT, Home
 from citadelle.base.workspace import home as current_home
-from citadelle.clients import engine
 from citadelle.deploy import containers, images
 from citadelle.lab import sandbox
-from citadelle.lab.verify import results, selection, watchdog
-from citadelle.lab.verify.results import Results, Stage
-from citadelle.lab.verify.selection import STAGES, WITHOUT_TESTS, Selection
+from citadelle.lab.verify import selection, watchdog
+from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
+from citadelle.lab.verify.selection import Run, Selection
+from citadelle.lab.verify.stages import SEQUENTIAL, STATIC, WITHOUT_TESTS, Sources
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
 
-# Of each failure, so many lines are repeated at the end; the report has all of it.
+# The last lines of each failure that are repeated at the end; the report has them all.
 FAILURE_LINES = 25
-# Of each container's log, when a stage hangs.
-LOG_LINES = 500
+# The name of each failed test, with pytest's explanation.
+Failures = list[tuple[str, str]]
 
 
 def main(argv: list[str]) -> int:
@@ -48,43 +51,142 @@ def main(argv: list[str]) -> int:
     except CitadelleError as error:
         console.print(plain(str(error)))
         return 2
-    kept = Results(REPORTS)
-    console.print(f"Sources : {kept.tree}. Étapes : {', '.join(wanted.markers)}.")
+    if wanted.unlisted:
+        paths = plain(", ".join(wanted.unlisted))
+        console.print(f"Ces fichiers concernent toutes les étapes : {paths}.", soft_wrap=True)
+    console.print(f"Étapes : {', '.join(map(str, wanted.runs))}.", soft_wrap=True)
+    verification = Verification(wanted)
     try:
-        stages = [_stage(name, {}, wanted, kept) for name in wanted.static]
-        stages += _cluster_stages(wanted, kept)
-        stages += [_stage(name, {}, wanted, kept) for name in wanted.apart]
+        stages = [] if wanted.dry_run else verification.run()
     except KeyboardInterrupt:
         console.print("Interrompu ; avec --resume, la même commande reprend à cette étape.")
         return 130
     for name, reason in wanted.impossible.items():
         console.print(f"[yellow]⚠[/] Sans l'étape {name} : elle demande {reason}.")
-    _report(stages)
+    if not wanted.dry_run:
+        _report(stages, verification.failures)
     return 1 if any(stage.problem for stage in stages) else 0
 
 
-def _cluster_stages(wanted: Selection, kept: Results) -> list[Stage]:
-    """Run the stages that share one cluster."""
-    earlier = [*filter(None, (_earlier(name, wanted, kept) for name in wanted.shared))]
-    if len(earlier) == len(wanted.shared):
-        return earlier
-    stages: list[Stage] = []
-    start = time.monotonic()
-    try:
-        with _cluster(wanted) as environment:
-            stages.append(Stage("cluster", time.monotonic() - start))
-            for name in wanted.shared:
-                stages.append(_stage(name, environment, wanted, kept))
-            start = time.monotonic()  # only the removal is left: what the stages showed stays
-    except CitadelleError as error:
-        console.print(f"[red]✘[/] {error}")
-        stages.append(Stage("cluster", time.monotonic() - start, problem=str(error)))
-    return stages
+@dataclass
+class Verification:
+    """One verification, and the tests that have failed so far."""
+
+    wanted: Selection
+    failures: Failures = field(default_factory=list)
+
+    def run(self) -> list[Result]:
+        """Run every stage, and return the results."""
+        # The tests run hundreds of commands; under PYTHONDONTWRITEBYTECODE, each would compile
+        # the package again.
+        compileall.compile_dir(PACKAGE, quiet=2)
+        stages = [self._stage(run, {}) for run in self.wanted.static]
+        stages += self._shared_stages()
+        return stages + [self._stage(run, {}) for run in self.wanted.apart]
+
+    def _shared_stages(self) -> list[Result]:
+        """Run the stages that share one cluster; start none if they have all passed."""
+        sources = Sources()
+        earlier = [*filter(None, (self._earlier(run, sources) for run in self.wanted.shared))]
+        if len(earlier) == len(self.wanted.shared):
+            return earlier
+        stages: list[Result] = []
+        start = time.monotonic()
+        try:
+            with _cluster(self.wanted) as environment:
+                stages.append(Result("cluster", time.monotonic() - start))
+                for run in self.wanted.shared:
+                    stages.append(self._stage(run, environment))
+                start = time.monotonic()  # a failure from now on is that of the removal
+        except CitadelleError as error:
+            console.print(f"[red]✘[/] {error}")
+            stages.append(Result("cluster", time.monotonic() - start, problem=str(error)))
+        return stages
+
+    def _resumes(self, run: Run) -> bool:
+        """Tell whether earlier passes count; they never do for the operator's own cluster."""
+        if not self.wanted.resume:
+            return False
+        may_be_operators = run in self.wanted.shared and not self.wanted.sandbox_only
+        return not (may_be_operators and _running(current_home()))
+
+    def _earlier(self, run: Run, sources: Sources) -> Result | None:
+        """Return the result of a stage that has nothing left to run."""
+        if not self._resumes(run):
+            return None
+        if not (keys := _module_keys(run, sources)):
+            return _results(run).passed(run.stage, sources.stage_key(run.stage))
+        passed = [*_passed_modules(run, keys).values()]
+        whole = len(passed) == len(keys)
+        total = _added(Result(str(run), 0, resumed=True), passed)
+        return total if whole and (total.passed or run.modules) else None
+
+    def _stage(self, run: Run, environment: dict[str, str]) -> Result:
+        """Run what is left of a stage, and keep its result."""
+        sources, results = Sources(), _results(run)
+        if earlier := self._earlier(run, sources):
+            return earlier
+        key, keys = sources.stage_key(run.stage), _module_keys(run, sources)
+        passed = _passed_modules(run, keys) if self._resumes(run) else {}
+        left = {module: keys[module] for module in keys if module not in passed}
+        if keys:
+            first = [module for module in left if self.wanted.resume and results.failed(module)]
+            plan = {"folder": str(results.folder), "keys": left, "first": first}
+            environment = environment | {MODULES_VARIABLE: json.dumps(plan)}
+        results.forget_passes(left or [run.stage])
+        result = _added(self._session(run, environment), [*passed.values()])
+        if not (result.passed or result.problem or run.modules or run.stage in WITHOUT_TESTS):
+            result = replace(result, problem="aucun test n'a tourné")
+        if changed := Sources().stage_key(run.stage) != key:
+            console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
+        # When a stage fails and no module is to blame, none of them counts as passed.
+        if changed or (result.problem and not any(map(results.failed, left))):
+            results.forget_passes(left)
+        elif not keys:
+            results.keep(result, key)
+        verdict = plain(result.problem) or "réussie"
+        console.print(f"Étape {run} : {verdict} ({duration(result.seconds)})")
+        return result
+
+    def _session(self, run: Run, environment: dict[str, str]) -> Result:
+        """Run the Nox session of a stage; keep the logs of its clusters if it fails."""
+        console.rule(str(run))
+        start, junit, logs = time.monotonic(), _junit(run.stage), _logs(run.stage)
+        logs = logs.with_name(f"{logs.name}-modules") if run.modules else logs
+        shutil.rmtree(logs, ignore_errors=True)
+        argv = [sys.executable, "-m", "nox", "--session", run.stage]
+        if run.stage not in WITHOUT_TESTS:
+            junit.unlink(missing_ok=True)
+            argv += ["--", f"--junitxml={junit}", "-p", "tests.stage_plugin"]
+            argv += ["-m", run.marker] if run.marker is not None else []
+        mark = secrets.token_hex(8)
+        environment = environment | {sandbox.RUN_VARIABLE: mark, sandbox.LOGS_VARIABLE: str(logs)}
+        silence = 60 * self.wanted.silent_minutes
+
+        def save_logs() -> None:
+            sandbox.save_logs(sandbox.used_by(environment), logs / "blocage.log")
+
+        code = watchdog.run(argv, environment, silence, save_logs)
+        problem = f"code {code}" if code else ""
+        if code is None:
+            with suppress(CitadelleError):  # its fixtures may have been killed before they did
+                for place in sandbox.made_by(mark):
+                    sandbox.remove(place)
+            problem = f"bloquée depuis {duration(silence)}, arrêtée"
+        if not problem:
+            shutil.rmtree(logs, ignore_errors=True)
+        elif logs.is_dir():
+            problem += f" ; voir {logs.relative_to(ROOT)}"
+        result = Result(str(run), time.monotonic() - start, problem=problem)
+        if run.stage in WITHOUT_TESTS:
+            return result
+        self.failures += _failures(junit)
+        return _counted(result, junit)
 
 
 @contextmanager
 def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
-    """Yield what leads the tests to a running cluster: this checkout's, or one to break."""
+    """Yield the variables that lead the tests to this checkout's cluster, or to a sandbox."""
     mine = current_home()
     if not wanted.sandbox_only and _running(mine):
         found = env_file.load(mine.env_file)
@@ -93,12 +195,15 @@ def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
             yield {HOME_VARIABLE: str(mine.path)}
             return
         console.print("POOLING=strict ferme 5000 et 5001 aux tests : le cluster reste à l'écart.")
-    # A drill writes for longer than archives may be late.
+    # A restore drill has to write for longer than this delay.
     cluster = sandbox.prepare("verify", BACKUP_ARCHIVE_SECONDS="20")
     console.print(f"Cluster à part : « {cluster.name} ».")
     try:
         bootstrap.up(cluster)
         yield {HOME_VARIABLE: str(cluster.home.path), DISPOSABLE_VARIABLE: "1"}
+    except CitadelleError:
+        sandbox.save_logs([cluster.home], _logs("cluster") / "demarrage.log")
+        raise
     finally:
         sandbox.remove(cluster.home)
 
@@ -114,97 +219,66 @@ def _running(place: Home) -> bool:
     return True
 
 
-def _scope(name: str, wanted: Selection) -> str:
-    """Return what, beside the sources, decides which tests run and on which images."""
-    words = (wanted.markers[name], os.environ.get("PYTEST_ADDOPTS"), images.current_edition())
-    return " ; ".join(filter(None, words))
+def _results(run: Run) -> Results:
+    """Return the results of a stage, apart for each choice of tests and each edition of images."""
+    scope = (run.marker, os.environ.get("PYTEST_ADDOPTS"), images.current_edition())
+    return Results.of(REPORTS, run.stage, " ; ".join(filter(None, scope)))
 
 
-def _earlier(name: str, wanted: Selection, kept: Results) -> Stage | None:
-    """Return a pass that still holds; never for the operator's cluster, which changes by itself."""
-    found = kept.passed(name, _scope(name, wanted)) if wanted.resume else None
-    if found and name in wanted.shared and not wanted.sandbox_only and _running(current_home()):
-        return None
-    return found
+def _module_keys(run: Run, sources: Sources) -> dict[str, str]:
+    """Return the digest of each module's inputs; nothing for a stage that only runs whole."""
+    if run.stage in (*STATIC, *SEQUENTIAL):
+        return {}
+    modules = run.modules or sources.modules(run.stage)
+    return {module: sources.module_key(run.stage, module) for module in modules}
 
 
-def _stage(name: str, environment: dict[str, str], wanted: Selection, kept: Results) -> Stage:
-    """Run a stage and keep its result, unless it has passed and the run resumes."""
-    if earlier := _earlier(name, wanted, kept):
-        return earlier
-    kept.keep(Stage(name, 0, problem="inachevée"), _scope(name, wanted))
-    unchanged = results.tree() == kept.tree
-    stage = _run(name, environment, wanted, kept.folder / f"{name}.log")
-    if unchanged and results.tree() == kept.tree:
-        kept.keep(stage, _scope(name, wanted))
-    else:
-        console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
-    console.print(f"Étape {name} : {plain(stage.problem) or 'réussie'} ({duration(stage.seconds)})")
-    return stage
+def _passed_modules(run: Run, keys: dict[str, str]) -> dict[str, Result]:
+    results = _results(run)
+    return {name: found for name, key in keys.items() if (found := results.passed(name, key))}
 
 
-def _save_logs(environment: dict[str, str], path: Path) -> None:
-    """Write the end of each log of the clusters that a stage may have used."""
-    said = []
-    try:
-        own = sandbox.made_by(environment[sandbox.RUN_VARIABLE])
-        names = {name for found in own.values() for name in found}
-        if place := environment.get(HOME_VARIABLE):
-            names.update(engine.names("container", cluster=Cluster.load(Home(Path(place))).name))
-        for name in sorted(names):
-            said += [f"==> {name} <==", engine.logs(name, lines=LOG_LINES)]
-    except CitadelleError as error:
-        said.append(str(error))
-    files.replace(path, "\n".join(said or ["Aucun conteneur sur ce moteur."]).encode(), 0o600)
-
-
-def _run(name: str, environment: dict[str, str], wanted: Selection, logs: Path) -> Stage:
-    console.rule(name)
-    start = time.monotonic()
-    argv = [sys.executable, "-m", "nox", "--session", name]
-    junit = _junit(name)
-    if name not in WITHOUT_TESTS:
-        junit.unlink(missing_ok=True)
-        argv += ["--", f"--junitxml={junit}"]
-        if (marker := wanted.markers[name]) is not None:
-            argv += ["-m", marker]
-    environment = environment | {sandbox.RUN_VARIABLE: secrets.token_hex(8)}
-    silence = 60 * wanted.silent_minutes
-    code = watchdog.run(argv, environment, silence, lambda: _save_logs(environment, logs))
-    seconds = time.monotonic() - start
-    problem = f"code {code}" if code else ""
-    if code is None:
-        with suppress(CitadelleError):  # its fixtures may have been killed before they did
-            for place in sandbox.made_by(environment[sandbox.RUN_VARIABLE]):
-                sandbox.remove(place)
-        problem = f"bloquée depuis {duration(silence)}, arrêtée ; voir {logs.relative_to(ROOT)}"
-    if name in WITHOUT_TESTS:
-        return Stage(name, seconds, problem=problem)
-    return _counted(name, seconds, junit, problem)
-
-
-def _junit(name: str) -> Path:
-    return REPORTS / "junit" / f"{name}.xml"
-
-
-def _counted(name: str, seconds: float, junit: Path, problem: str) -> Stage:
-    """Return the stage with what JUnit counted; a stage that ran no test has failed."""
-    if not junit.is_file():
-        return Stage(name, seconds, problem=problem or "aucun résultat")
-    suite = ElementTree.parse(junit).getroot().find("testsuite")  # noqa: S314  # pytest's own file
-    count = (
-        {key: int(suite.get(key, 0)) for key in ("tests", "failures", "errors", "skipped")}
-        if suite is not None
-        else {}
+def _added(result: Result, modules: list[Result]) -> Result:
+    """Return a result with the counts and durations of modules that had passed earlier."""
+    return replace(
+        result,
+        seconds=result.seconds + sum(module.seconds for module in modules),
+        passed=result.passed + sum(module.passed for module in modules),
+        skipped=result.skipped + sum(module.skipped for module in modules),
     )
-    failed = count.get("failures", 0) + count.get("errors", 0)
-    passed = count.get("tests", 0) - failed - count.get("skipped", 0)
-    if not passed and not problem:
-        problem = "aucun test n'a tourné"
-    return Stage(name, seconds, passed, failed, count.get("skipped", 0), problem)
 
 
-def _report(stages: list[Stage]) -> None:
+def _junit(stage: str) -> Path:
+    return REPORTS / "junit" / f"{stage}.xml"
+
+
+def _logs(stage: str) -> Path:
+    return REPORTS / "verify" / stage / "journaux"
+
+
+def _counted(result: Result, junit: Path) -> Result:
+    """Return a result with the counts of a JUnit file; without that file, the stage has failed."""
+    if not junit.is_file():
+        return replace(result, problem=result.problem or "aucun résultat")
+    suite = ElementTree.parse(junit).getroot().find("testsuite")  # noqa: S314  # pytest's own file
+    counts = {} if suite is None else suite.attrib
+    tests, failures, errors, skipped = (
+        int(counts.get(key, 0)) for key in ("tests", "failures", "errors", "skipped")
+    )
+    failed = failures + errors
+    return replace(result, passed=tests - failed - skipped, failed=failed, skipped=skipped)
+
+
+def _failures(junit: Path) -> Iterator[tuple[str, str]]:
+    """Yield each failed test of a JUnit file, with pytest's explanation."""
+    if not junit.is_file():
+        return
+    for case in ElementTree.parse(junit).getroot().iter("testcase"):  # noqa: S314  # our own
+        for found in (*case.findall("failure"), *case.findall("error")):
+            yield f"{case.get('classname')}.{case.get('name')}", found.text or ""
+
+
+def _report(stages: list[Result], failures: Failures) -> None:
     numbers = ("Réussis", "Échoués", "Sautés", "Durée (s)")
     grid = progress.table("Vérification", "Étape", "Résultat", *numbers, numbers=numbers)
     for s in stages:
@@ -213,10 +287,10 @@ def _report(stages: list[Stage]) -> None:
         counts = (str(s.passed), str(s.failed), str(s.skipped))
         grid.add_row(s.name, verdict, *counts, f"{s.seconds:.0f}")
     console.print(grid)
-    _write(stages)
+    _write(stages, failures)
     total = duration(sum(s.seconds for s in stages))
     console.print(f"Durée : {total}. Rapport : {(REPORTS / 'verify.html').relative_to(ROOT)}")
-    for name, text in _failures(stages):
+    for name, text in failures:
         said = [line for line in text.splitlines() if line.startswith("E ")] or text.splitlines()
         console.print(f"[red]✘[/] {plain(name)}", soft_wrap=True)
         console.print(plain("\n".join(said[-FAILURE_LINES:])), soft_wrap=True)
@@ -225,8 +299,7 @@ def _report(stages: list[Stage]) -> None:
     console.print(f"{sum(s.passed for s in stages)} passed, {sum(s.failed for s in stages)} failed")
 
 
-def _write(stages: list[Stage]) -> None:
-    failures = list(_failures(stages))
+def _write(stages: list[Result], failures: Failures) -> None:
     broken = [stage.name for stage in stages if stage.problem]
     seconds = sum(stage.seconds for stage in stages)
     head = Head(
@@ -240,20 +313,6 @@ def _write(stages: list[Stage]) -> None:
     template = "lab/templates/verify.html.j2"
     page = pages.render(template, head, stages=stages, failures=failures)
     pages.write(REPORTS, "verify", page, [asdict(stage) for stage in stages])
-
-
-def _failures(stages: list[Stage]) -> Iterator[tuple[str, str]]:
-    """Yield each failed test of these stages and what pytest said; other runs left files too."""
-    ran = [
-        stage.name
-        for stage in stages
-        if stage.problem and stage.name in {*STAGES} - {*WITHOUT_TESTS}
-    ]
-    for junit in (path for name in ran if (path := _junit(name)).is_file()):
-        for case in ElementTree.parse(junit).getroot().iter("testcase"):  # noqa: S314  # our own
-            for kind in ("failure", "error"):
-                for found in case.findall(kind):
-                    yield f"{case.get('classname')}.{case.get('name')}", found.text or ""
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Which Nox sessions a verification runs, which of their tests, and on which cluster."""
+"""Choose the stages of a verification, their tests and their cluster from the command line."""
 
 from __future__ import annotations
 
@@ -7,29 +7,20 @@ import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
+from citadelle.lab.verify import changes
+from citadelle.lab.verify.stages import DISRUPTIVE, HARMLESS, LAYERS, STAGES, STATIC, Sources
 
-CI, COMPLETE, RESUME = "--ci", "--complet", "--resume"
+CI, COMPLETE, CHANGED = "--ci", "--complet", "--changed"
+RESUME, DRY_RUN = "--resume", "--dry-run"
 TIMEOUT = re.compile(r"--timeout=([1-9]\d{0,3})")
 # A stage hangs when no test has ended for so long; the first may have to build every image.
 SILENT_MINUTES = 30
-WITHOUT_TESTS = ("lint", "types")
-STATIC = (*WITHOUT_TESTS, "unit")
-LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
-# They leave the cluster as it is.
-HARMLESS = (*LAYERS, "clients", "watch", "security")
-# They share it if it was made for the tests; in the complete run, each starts from a new one.
-DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
-# They bring up their own, once the shared one is gone.
-APART = (
-    *("attacks", "lifecycle", "compat", "applications", "machines"),
-    *("airgap_rpms", "airgap", "engine"),
-)
-STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 
-# By stage, pytest's -m; None leaves it to the session.
+# The -m expression of pytest for each stage; None leaves the choice to the Nox session.
 Markers = Mapping[str, str | None]
 ESSENTIAL = "essential and not slow"
 SHORT: Markers = {
@@ -52,43 +43,96 @@ LEVELS: Mapping[str, Markers] = {
 
 
 @dataclass(frozen=True)
-class Selection:
-    """The stages of one run; ``impossible`` has what this machine lacks for those left out."""
+class Run:
+    """One stage to run, with pytest's -m expression; with ``modules``, only those are run."""
 
-    markers: Markers
-    static: Sequence[str]
-    shared: Sequence[str]
-    apart: Sequence[str]
+    stage: str
+    marker: str | None
+    modules: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        names = ", ".join(Path(module).stem.removeprefix("test_") for module in self.modules)
+        return f"{self.stage} ({names})" if names else self.stage
+
+
+@dataclass(frozen=True)
+class Selection:
+    """What one verification runs, grouped by the cluster that it needs."""
+
+    static: Sequence[Run]
+    shared: Sequence[Run]
+    apart: Sequence[Run]
+    # The stages that are left out, with what this machine lacks for each.
     impossible: Mapping[str, str]
-    # Slow tests load the cluster for minutes: never the operator's own.
+    # The changed paths that the table lacks, and which therefore select everything.
+    unlisted: Sequence[str]
+    # Slow tests load the cluster for minutes, so they never use the operator's own.
     sandbox_only: bool
     resume: bool
+    dry_run: bool
     silent_minutes: int
+
+    @property
+    def runs(self) -> list[Run]:
+        """All of it, in order."""
+        return [*self.static, *self.shared, *self.apart]
 
 
 def select(argv: Sequence[str]) -> Selection:
-    """Return what a command line asks for: a level, some stages, or some stages of a level."""
-    minutes = {word: int(found[1]) for word in argv if (found := TIMEOUT.fullmatch(word))}
-    if unknown := sorted({*argv} - {*LEVELS, RESUME, *minutes, *STAGES}):
-        known = ", ".join((*LEVELS, RESUME, "--timeout=MINUTES", *STAGES))
-        raise CitadelleError(f"Étape inconnue : {', '.join(unknown)} (connues : {known}).")
-    if CI in argv and COMPLETE in argv:
+    """Return what a command line asks for: a level, some stages, or what has changed."""
+    words, revision = _without_revision(argv)
+    minutes = {word: int(found[1]) for word in words if (found := TIMEOUT.fullmatch(word))}
+    if unknown := sorted({*words} - {*LEVELS, RESUME, DRY_RUN, *minutes, *STAGES}):
+        known = (*LEVELS, f"{CHANGED} COMMIT", RESUME, DRY_RUN, "--timeout=MINUTES", *STAGES)
+        raise CitadelleError(
+            f"Étape inconnue : {', '.join(unknown)} (connues : {', '.join(known)})."
+        )
+    if CI in words and COMPLETE in words:
         raise CitadelleError(f"{CI} ou {COMPLETE}, pas les deux.")
-    named = [name for name in STAGES if name in argv]
-    level = next((LEVELS[word] for word in argv if word in LEVELS), {} if named else SHORT)
-    impossible = _impossible() if COMPLETE in argv and not named else {}
-    markers = {name: level.get(name) for name in named or level if name not in impossible}
-    shared = HARMLESS if COMPLETE in argv else (*HARMLESS, *DISRUPTIVE)
+    named = [name for name in STAGES if name in words]
+    if revision and (named or COMPLETE in words):
+        raise CitadelleError(f"{CHANGED} choisit les étapes : n'en nommez pas, et ôtez {COMPLETE}.")
+    level = next((LEVELS[word] for word in words if word in LEVELS), {} if named else SHORT)
+    paths = changes.since(revision, ROOT) if revision else []
+    # The stages whose slow tests run too.
+    full = changes.concerned(paths, Sources()) if paths else {}
+    if COMPLETE in words:
+        full = {name: set() for name in named or STAGES}
+    impossible = {name: need for name, need in _impossible().items() if name in full and not named}
+    quick = [Run(name, level.get(name)) for name in named or level if full.get(name) != set()]
+    slow = [
+        Run(name, LEVELS[COMPLETE][name], tuple(sorted(modules)))
+        for name, modules in full.items()
+        if name not in impossible
+    ]
+    runs = sorted((*quick, *slow), key=lambda run: STAGES.index(run.stage))
+    static = [run for run in runs if run.stage in STATIC]
+    shared = [r for r in runs if r.stage in HARMLESS or (r.stage in DISRUPTIVE and r in quick)]
     return Selection(
-        markers,
-        static=[name for name in markers if name in STATIC],
-        shared=[name for name in markers if name in shared],
-        apart=[name for name in markers if name not in (*STATIC, *shared)],
+        static,
+        shared,
+        apart=[run for run in runs if run not in (*static, *shared)],
         impossible=impossible,
-        sandbox_only=COMPLETE in argv,
-        resume=RESUME in argv,
+        unlisted=[path for path in paths if not changes.is_listed(path)],
+        sandbox_only=bool(full),
+        resume=RESUME in words,
+        dry_run=DRY_RUN in words,
         silent_minutes=max(minutes.values(), default=SILENT_MINUTES),
     )
+
+
+def _without_revision(argv: Sequence[str]) -> tuple[list[str], str]:
+    """Take ``--changed REV`` or ``--changed=REV`` out of a command line."""
+    words = [
+        w for word in argv for w in (word.split("=", 1) if word.startswith(CHANGED) else [word])
+    ]
+    if CHANGED not in words:
+        return words, ""
+    place = words.index(CHANGED)
+    revision = "".join(words[place + 1 : place + 2])
+    if not revision or revision.startswith("-") or words.count(CHANGED) > 1:
+        raise CitadelleError(f"{CHANGED} attend un commit, et un seul : « {CHANGED} main ».")
+    return words[:place] + words[place + 2 :], revision
 
 
 def _impossible() -> dict[str, str]:

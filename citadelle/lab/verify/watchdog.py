@@ -15,7 +15,7 @@ from contextlib import suppress
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import ROOT
 
-# After SIGINT, for pytest's fixtures to remove their cluster.
+# How long pytest's fixtures have to remove their cluster after SIGINT.
 GRACE_SECONDS = 180.0
 POLL_SECONDS = 0.2
 
@@ -23,7 +23,7 @@ POLL_SECONDS = 0.2
 def run(
     argv: Sequence[str], environment: Mapping[str, str], seconds: float, hung: Callable[[], None]
 ) -> int | None:
-    """Return its exit code; None after ``seconds`` of silence, ``hung`` being called first."""
+    """Return the exit code; after ``seconds`` of silence, call ``hung`` and return None."""
     with (
         terminated_as_interrupted(),
         subprocess.Popen(
@@ -45,7 +45,7 @@ def run(
 
 
 def _relay(process: subprocess.Popen[bytes], seconds: float, end: float = math.inf) -> int | None:
-    """Copy its output until it ends or falls silent; a child of its may keep the pipe open."""
+    """Copy the output until the process ends or falls silent; a child may keep the pipe open."""
     heard, pipes = time.monotonic(), [process.stdout.fileno()] if process.stdout else []
     while time.monotonic() < min(heard + seconds, end):
         code = process.poll()

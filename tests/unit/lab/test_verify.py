@@ -1,9 +1,12 @@
-"""The verification of everything: what it counts, and with which code it ends."""
+"""`nox -s verify` chooses its stages, counts their tests, resumes, and ends with the right code."""
 
 from __future__ import annotations
 
+import copy
+import fnmatch
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -16,11 +19,13 @@ import pytest
 
 import noxfile
 from citadelle.apply import bootstrap
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.lab import sandbox
-from citadelle.lab.verify import results, runner, selection, watchdog
-from citadelle.lab.verify.results import Stage
+from citadelle.lab.verify import changes, runner, selection, stages, watchdog
+from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
+from citadelle.lab.verify.stages import Sources
 from tests.unit import factory
 
 
@@ -30,12 +35,28 @@ def junit(tests: int = 0, failures: int = 0, errors: int = 0, skipped: int = 0) 
     return f'<testsuites><testsuite name="pytest" {counts}/></testsuites>'
 
 
+@pytest.fixture(scope="module")
+def tree():
+    """The project's files, read once."""
+    return Sources()
+
+
 @pytest.fixture
-def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+def sources(monkeypatch, tree):
+    """The same, where a test edits a file by changing its digest."""
+    edited = copy.copy(tree)
+    edited.digests = dict(tree.digests)
+    monkeypatch.setattr(runner, "Sources", lambda: edited)
+    monkeypatch.setattr(selection, "Sources", lambda: edited)
+    return edited
+
+
+@pytest.fixture
+def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, sources) -> Path:
     """Have the reports in a directory of the test's own."""
     monkeypatch.setattr(runner, "ROOT", tmp_path)
     monkeypatch.setattr(runner, "REPORTS", tmp_path / "reports")
-    monkeypatch.setattr(results, "tree", lambda: "tree")
+    monkeypatch.setattr(runner, "PACKAGE", tmp_path)
     (tmp_path / "reports" / "junit").mkdir(parents=True)
     return tmp_path / "reports"
 
@@ -47,9 +68,18 @@ class Nox:
         self.codes, self.suites = codes or {}, suites
         self.ran: list[str] = []
         self.essential: list[str] = []
+        self.modules: list[str] = []
+        self.first: list[str] = []
+        self.failing: set[str] = set()
 
-    def run(self, argv: Sequence[str], *_):
-        """Play one session."""
+    def run(self, argv: Sequence[str], environment, *_):
+        """Play one session, and keep the result of each module as the plugin does."""
+        if plan := json.loads(environment.get(MODULES_VARIABLE, "{}")):
+            self.modules += plan["keys"]
+            self.first += plan["first"]
+            for module, key in plan["keys"].items():
+                problem = "en échec" if module in self.failing else ""
+                Results(Path(plan["folder"])).keep(Result(module, 1, 1, problem=problem), key)
         name = argv[argv.index("--session") + 1]
         self.ran.append(name)
         self.essential += [name] if argv[-1].startswith("essential and") else []
@@ -99,7 +129,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
 @pytest.mark.lengthy
 def test_stage_with_a_cluster_of_its_own_needs_no_other():
     """In the complete run no other is up, or it is the operator's."""
-    shared = {"unit", *selection.HARMLESS}
+    shared = {"unit", *stages.HARMLESS}
     folders = {path.parent for path in ROOT.glob("tests/*/test_*.py")}
     apart = sorted(str(folder) for folder in folders if folder.name not in shared)
     argv = [sys.executable, "-m", "pytest", "--setup-plan", "-q", "-m", "", *apart]
@@ -129,34 +159,25 @@ def play(monkeypatch: pytest.MonkeyPatch, nox: Nox, *names: str) -> int:
 
 
 @pytest.mark.parametrize(
-    ("counts", "given", "stage"),
+    ("counts", "code", "expected"),
     [
-        (junit(tests=5, skipped=2), "", Stage("unit", 1.0, passed=3, skipped=2)),
-        (
-            junit(tests=5, failures=1, errors=1),
-            "code 1",
-            Stage("unit", 1.0, passed=3, failed=2, problem="code 1"),
-        ),
-        (junit(), "", Stage("unit", 1.0, problem="aucun test n'a tourné")),
-        (
-            junit(tests=2, skipped=2),
-            "",
-            Stage("unit", 1.0, skipped=2, problem="aucun test n'a tourné"),
-        ),
-        ("<testsuites/>", "", Stage("unit", 1.0, problem="aucun test n'a tourné")),
-        (junit(), "code 5", Stage("unit", 1.0, problem="code 5")),
-        (None, "", Stage("unit", 1.0, problem="aucun résultat")),
-        (None, "code 1", Stage("unit", 1.0, problem="code 1")),
+        (junit(tests=5, skipped=2), 0, (3, 0, 2, "")),
+        (junit(tests=5, failures=1, errors=1), 1, (3, 2, 0, "code 1")),
+        (junit(), 0, (0, 0, 0, "aucun test n'a tourné")),
+        (junit(tests=2, skipped=2), 0, (0, 0, 2, "aucun test n'a tourné")),
+        ("<testsuites/>", 0, (0, 0, 0, "aucun test n'a tourné")),
+        (junit(), 5, (0, 0, 0, "code 5")),
+        (None, 0, (0, 0, 0, "aucun résultat")),
+        (None, 1, (0, 0, 0, "code 1")),
     ],
     ids=["passés", "échoués", "vide", "sautés", "sans suite", "code", "absent", "absent et code"],
 )
-def test_counted(tmp_path: Path, counts: str | None, given: str, stage: Stage) -> None:
+def test_counted(monkeypatch, reports, counts, code, expected):
     """A stage that ran no test has failed, whatever its code."""
-    path = tmp_path / "unit.xml"
-    if counts is not None:
-        path.write_text(counts, encoding="utf-8")
+    play(monkeypatch, Nox({"unit": code}, **{"unit": counts} if counts else {}), "unit")
+    (row,) = json.loads((reports / "verify.json").read_text())
 
-    assert runner._counted("unit", 1.0, path, given) == stage
+    assert (row["passed"], row["failed"], row["skipped"], row["problem"]) == expected
 
 
 @pytest.mark.parametrize(
@@ -220,6 +241,7 @@ def apart(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(sandbox, "prepare", lambda _purpose, **_: factory.cluster(place))
     monkeypatch.setattr(bootstrap, "up", lambda *_: None)
     monkeypatch.setattr(sandbox, "remove", lambda _place: [])
+    monkeypatch.setattr(sandbox, "save_logs", lambda *_: None)
 
 
 def rows(reports: Path) -> list[tuple[str, str]]:
@@ -266,7 +288,7 @@ def test_cluster_that_comes_and_goes(monkeypatch: pytest.MonkeyPatch, reports: P
     assert rows(reports) == [("cluster", ""), ("etcd", "")]
 
 
-def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports):
+def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports, sources):
     """A failure, other tests or other sources are no pass."""
 
     def ran(*more, **codes):
@@ -281,9 +303,10 @@ def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports):
     assert ran(unit=1) == ["lint", "unit"]
     assert ran("--resume") == ["unit"]
     assert ran("--resume", "--complet") == ["lint", "unit"]
-    (reports / "verify/tree/lint.json").write_text("{")
+    for file in reports.glob("verify/lint/*/lint.json"):
+        file.write_text("{")
     assert ran("--resume", "--complet") == ["lint"]
-    monkeypatch.setattr(results, "tree", lambda: "other")
+    sources.digests["CHANGELOG.md"] = "edited"
     assert ran("--resume", "--complet") == ["lint", "unit"]
 
 
@@ -306,24 +329,228 @@ def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
 
 
-def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports):
-    """It is of neither tree."""
-    monkeypatch.setattr(results, "tree", iter(["tree", "tree", "edited"]).__next__)
-    play(monkeypatch, Nox(), "lint")
+@pytest.mark.usefixtures("apart")
+@pytest.mark.parametrize("stage", ["lint", "etcd"])
+def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports, sources, stage):
+    """It holds for neither version."""
+    nox, before = Nox(etcd=junit(tests=3)), sources.digests["tasks.py"]
 
-    assert json.loads((reports / "verify/tree/lint.json").read_text())["problem"] == "inachevée"
+    def edit_and_run(*arguments):
+        sources.digests["tasks.py"] = "edited"
+        return nox.run(*arguments)
+
+    monkeypatch.setattr(watchdog, "run", edit_and_run)
+    runner.main([stage])
+    sources.digests["tasks.py"] = before
+    play(monkeypatch, nox, stage, "--resume")
+
+    assert nox.ran == [stage, stage]
 
 
-def test_tree_follows_sources_alone(tmp_path):
-    """Not what a run leaves, nor the operator's files."""
+@pytest.mark.usefixtures("apart")
+def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, reports, sources):
+    """Even after the failed module and the changelog were edited; the counts cover all modules."""
+    failed, edited = "tests/etcd/test_rights.py", "tests/etcd/test_login.py"
+    nox = Nox({"etcd": 1}, etcd=junit(tests=6, failures=1))
+    nox.failing = {failed}
+    play(monkeypatch, nox, "etcd")
+    sources.digests |= dict.fromkeys((failed, edited, "CHANGELOG.md"), "edited")
+
+    assert play(monkeypatch, again := Nox(etcd=junit(tests=2)), "etcd", "--resume") == 0
+    assert (again.modules, again.first) == ([edited, failed], [failed])
+    assert json.loads((reports / "verify.json").read_text())[1]["passed"] == len(nox.modules)
+
+
+@pytest.mark.usefixtures("apart")
+def test_stage_that_fails_outside_its_modules_runs_again(monkeypatch, reports):
+    """Their passes must not add up to a pass of the stage."""
+    play(monkeypatch, first := Nox({"etcd": 3}, etcd=junit(tests=6)), "etcd")
+    play(monkeypatch, again := Nox(etcd=junit(tests=6)), "etcd", "--resume")
+
+    assert again.modules == first.modules
+
+
+MODULES = {
+    "test_a.py": "def test_one(): pass\ndef test_two(): pass",
+    "test_b.py": "import pytest\n@pytest.mark.skip\ndef test_one(): pass\ndef test_two(): assert 0",
+    "test_c.py": "def test_unwanted(): pass",
+    "test_d.py": "def test_one(): pass\ndef test_two(): raise KeyboardInterrupt",
+    "test_e.py": "def test_one(): pass",
+    "test_passed_earlier.py": "def test_one(): assert 0",
+}
+
+
+@pytest.mark.lengthy
+@pytest.mark.essential
+def test_plugin_orders_and_records_modules(tmp_path):
+    """A real pytest, interrupted in its fourth module."""
+    for name, text in MODULES.items():
+        (tmp_path / name).write_text(text)
+    keys = dict.fromkeys([*MODULES][:-1], "key")
+    plan = {"folder": str(tmp_path / "kept"), "keys": keys, "first": ["test_b.py"]}
+    argv = [sys.executable, "-m", "pytest", "-v", "-p", "tests.stage_plugin", "-k", "not unwanted"]
+    environment = {"PYTHONPATH": str(ROOT), MODULES_VARIABLE: json.dumps(plan)}
+    done = subprocess.run(
+        argv, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
+    rows = (json.loads(file.read_text()) for file in (tmp_path / "kept").iterdir())
+
+    assert done.stdout.index("test_b.py::") < done.stdout.index("test_a.py::")
+    assert {r["name"]: (r["passed"], r["failed"], r["skipped"], r["problem"]) for r in rows} == {
+        "test_a.py": (2, 0, 0, ""),
+        "test_b.py": (0, 1, 1, "en échec"),
+        "test_c.py": (0, 0, 0, ""),
+        "test_d.py": (0, 0, 0, "inachevé"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("CHANGELOG.md", set()),
+        ("docs/pannes.md", set()),
+        ("tests/unit/test_docs.py", set()),
+        ("docs/tutoriel.md", {"lifecycle"}),
+        ("tests/compat/test_format1.py", {"compat"}),
+        ("tests/site/_dns_servers.py", {"site"}),
+        ("tests/etcd/test_login.py", {"etcd", "airgap", "engine"}),
+        ("tests/databases/_transfers.sql", {"databases"}),
+        ("tests/site/_loops.py", {"site", "compat"}),
+        ("tests/conftest.py", {*stages.STAGES}),
+        ("docker/Dockerfile", {*stages.STAGES}),
+        (".env.example", {*stages.STAGES}),
+    ],
+)
+def test_edit_discards_only_the_stages_that_read_the_file(tree, sources, path, expected):
+    """The linters and the unit tests read everything."""
+    assert path in sources.digests
+    sources.digests[path] = "edited"
+    discarded = {name for name in stages.STAGES if sources.stage_key(name) != tree.stage_key(name)}
+
+    assert discarded == expected | {*stages.STATIC}
+
+
+def test_sources_leave_out_what_a_run_or_the_operator_writes(tmp_path):
+    """A new file counts before it is committed."""
     (tmp_path / "pyproject.toml").write_bytes((ROOT / "pyproject.toml").read_bytes())
     (tmp_path / "tests/__pycache__").mkdir(parents=True)
-    seen = [results.tree(tmp_path)]
     for name in (".env", "tests/__pycache__/a.pyc", "tests/a.py", "tasks.py"):
         (tmp_path / name).write_text("1")
-        seen.append(results.tree(tmp_path))
 
-    assert [before != after for before, after in pairwise(seen)] == [False, False, True, True]
+    assert {*Sources(tmp_path).digests} == {"pyproject.toml", "tests/a.py", "tasks.py"}
+
+
+def test_pages_lists_every_page_that_a_stage_opens(tree):
+    """Otherwise an edit of the page would keep the stage's result."""
+    opened = {}
+    for stage in stages.STAGES[len(stages.STATIC) :]:
+        for name in tree.test_inputs(stage, *tree.modules(stage)):
+            text = (ROOT / name).read_text() if name.startswith("tests/") else ""
+            for path in re.findall(r'ROOT((?: / "[^"]+")+)', text):
+                if (page := "/".join(re.findall(r'"([^"]+)"', path))).startswith("docs/"):
+                    opened.setdefault(page, set()).add(stage)
+
+    assert opened == {page: {*users} for page, users in stages.PAGES.items()}
+
+
+@pytest.mark.parametrize(("pattern", "row"), changes.TABLE.items())
+def test_table_names_files_stages_and_modules_that_exist(tree, pattern, row):
+    """And no row is hidden by an earlier one."""
+    earlier = [*changes.TABLE][: [*changes.TABLE].index(pattern)]
+    matched = fnmatch.filter(tree.digests, pattern)
+
+    assert [path for path in matched if not any(fnmatch.fnmatch(path, one) for one in earlier)]
+    for stage, _, name in (word.partition(":") for word in row.split()):
+        assert stage in stages.STAGES
+        assert not name or tree.module(stage, name) in tree.modules(stage)
+
+
+QUICK = [*selection.SHORT]
+
+
+@pytest.mark.parametrize(
+    ("paths", "more"),
+    [
+        ([], []),
+        (["CHANGELOG.md", "docs/pannes.md", "tests/backup/test_deleted.py"], []),
+        (["tests/backup/test_s3.py"], ["backup (s3)"]),
+        (["tests/backup/test_s3.py", "citadelle/backup/vault.py"], ["backup"]),
+        (["tests/resilience/test_roll.py"], ["chaos (roll)"]),
+        (["tests/machines/test_flows.py"], ["machines"]),
+        (["docs/tutoriel.md"], ["lifecycle (installed, refusals, tutorial, up)"]),
+        (["un/nouveau/fichier"], [name for name in stages.STAGES if name not in QUICK]),
+    ],
+)
+def test_changed_adds_what_is_concerned_to_the_quick_stages(monkeypatch, sources, paths, more):
+    """What it adds runs with its slow tests, and never on the operator's cluster."""
+    monkeypatch.setattr(changes, "since", lambda *_: paths)
+    monkeypatch.setattr(selection, "_impossible", dict)
+    wanted = selection.select(["--changed", "main"])
+
+    assert [*map(str, wanted.runs)] == QUICK + more
+    assert all("not variant" in run.marker for run in wanted.runs[len(QUICK) :])
+    assert wanted.sandbox_only == bool(more)
+
+
+def test_changes_include_renamed_uncommitted_and_untracked_files(tmp_path):
+    """Both names of a renamed file count, and ignored files do not."""
+
+    def git(*words):
+        identity = ("-c", "user.name=a", "-c", "user.email=a@example.org")
+        subprocess.run(["git", "-C", tmp_path, *identity, *words], check=True, capture_output=True)
+
+    for name in ("same", "edited", "old", ".gitignore"):
+        (tmp_path / name).write_text(f"{name}\nignored\n" if name == ".gitignore" else name)
+    git("init")
+    git("add", ".")
+    git("commit", "-m", "first")
+    git("mv", "old", "new")
+    git("commit", "-m", "second")
+    for name in ("edited", "été", "ignored"):
+        (tmp_path / name).write_text("changed")
+
+    assert changes.since("HEAD~1", tmp_path) == ["edited", "new", "old", "été"]
+    with pytest.raises(CitadelleError, match="n'est pas un commit"):
+        changes.since("same", tmp_path)
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["--changed", "--changed --dry-run", "--changed=", "--changed a --complet", "--changed=a etcd"],
+)
+def test_changed_refuses_an_ambiguous_command_line(monkeypatch, reports, words):
+    """Nothing runs."""
+    assert play(monkeypatch, nox := Nox(), *words.split()) == 2
+    assert nox.ran == []
+
+
+def test_dry_run_names_the_stages_and_runs_none(monkeypatch, reports, capsys):
+    """It says which file selects everything, and leaves the last report alone."""
+    monkeypatch.setattr(changes, "since", lambda *_: ["tasks.py", "README.md"])
+
+    assert play(monkeypatch, nox := Nox(), "--changed=main", "--dry-run") == 0
+    output = capsys.readouterr().out
+    assert "toutes les étapes : tasks.py." in output
+    assert "lifecycle" in output
+    assert (nox.ran, (reports / "verify.json").exists()) == ([], False)
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_logs_are_kept_only_for_a_failed_stage(monkeypatch, reports, code):
+    """The report says where they are."""
+    nox = Nox({"lifecycle": code}, lifecycle=junit(tests=1))
+
+    def run(argv, environment, *_):
+        files.replace(Path(environment[sandbox.LOGS_VARIABLE], "test_up.log"), b"journal")
+        return nox.run(argv, environment)
+
+    monkeypatch.setattr(watchdog, "run", run)
+    runner.main(["lifecycle"])
+
+    assert (reports / "verify/lifecycle/journaux/test_up.log").exists() == bool(code)
+    assert rows(reports) == [
+        ("lifecycle", "code 1 ; voir reports/verify/lifecycle/journaux" * code)
+    ]
 
 
 def test_hung_stage_is_ended_with_its_children(monkeypatch, tmp_path):
@@ -345,8 +572,8 @@ def test_output_and_code_pass_through(capfd):
 
 
 def test_hung_stage_fails_and_the_next_one_runs(monkeypatch, reports):
-    """The report says where the logs are."""
+    """The report says that it was stopped."""
     assert play(monkeypatch, Nox({"lint": None}), "lint", "types", "--timeout=2") == 1
     (_, problem), following = rows(reports)
-    assert problem.endswith("arrêtée ; voir reports/verify/tree/lint.log")
+    assert problem.endswith("arrêtée")
     assert following == ("types", "")

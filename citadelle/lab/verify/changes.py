@@ -1,0 +1,140 @@
+"""Find the stages that the changes since a commit concern (`nox -s verify -- --changed REV`)."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.lab.verify.stages import PAGES, SEQUENTIAL, STAGES, STATIC, Sources
+
+# What a changed file selects beyond the quick stages. The first pattern that matches decides, and
+# `*` also matches `/`. "stage" selects a whole stage, and "stage:name" its module test_name.py.
+# A path that matches no pattern selects everything: so do the code that every command runs, the
+# dependencies, the Dockerfile and the Compose model. A file of tests/, or a page that a test
+# executes, selects the modules that use it.
+TABLE = {
+    # Documentation, which the quick unit tests check.
+    "*.md": "",
+    "docs/theme/*": "unit",
+    "docs/*": "",
+    "LICENSE": "",
+    ".ci/*": "",
+    ".gitignore": "",
+    # The test lab.
+    "citadelle/lab/verify/*": "unit",
+    "citadelle/lab/bench/*": "e2e:bench",
+    "config/bench/*": "e2e:bench",
+    "citadelle/lab/faults/*": "chaos:chaos chaos:stalls chaos:takeover",
+    "citadelle/lab/load/*": "chaos:stress busy",
+    "citadelle/lab/wan/*": "multidc",
+    "docker/wan/*": "multidc",
+    "citadelle/lab/wire/*": "attacks:wire",
+    # Air gap and servers.
+    "citadelle/airgap/*": "unit airgap_rpms airgap",
+    "config/airgap/*": "airgap_rpms",
+    "docker/dnf/*": "airgap_rpms",
+    "scripts/airgap-*": "unit airgap engine",
+    "scripts/install_local_tools.sh": "machines engine",
+    "scripts/server/*": "machines",
+    "citadelle/clients/engine/podman.py": "engine machines",
+    "citadelle/clients/engine/*": "lifecycle engine",
+    "citadelle/machines/*": "lifecycle machines",
+    "citadelle/apply/maintenance/*": "machines",
+    "config/keepalived/*": "machines",
+    "docker/vip/*": "machines",
+    # Security.
+    "citadelle/audit/*": "security attacks",
+    "config/audit/*": "security",
+    "citadelle/pki/site/*": "site:authority",
+    "citadelle/pki/*": "security current:rotation",
+    "citadelle/apply/rotation.py": "current:rotation",
+    "docker/log/*": "security attacks",
+    "config/log/*": "security attacks",
+    # Backups and databases.
+    "citadelle/backup/*": "backup",
+    "citadelle/recovery/restore/*": "backup busy:core",
+    "config/backup/*": "backup chaos:history",
+    "docker/backup/*": "backup chaos:history",
+    "citadelle/databases/dump/*": "databases backup:one_database",
+    "citadelle/databases/imports/*": "current:import",
+    "citadelle/databases/*": "databases",
+    "citadelle/model/catalog*": "databases",
+    "citadelle/recovery/upgrade/*": "current:upgrade",
+    # Failover and changes to a running cluster.
+    "citadelle/recovery/dr/*": "chaos:takeover chaos:repairs chaos:history",
+    "citadelle/recovery/repair/*": "chaos:repairs chaos:restraint",
+    "citadelle/apply/switchover/*": "chaos:switchover chaos:pooled_switchover chaos:roll busy",
+    "citadelle/apply/nodes/*": "chaos:nodes chaos:roll chaos:repairs site:disks",
+    "citadelle/apply/*": "lifecycle chaos:roll chaos:update busy:changes compat",
+    "citadelle/observe/*": "e2e watch chaos:restraint",
+    "docker/failover/*": "chaos",
+    "docker/monitor/*": "chaos",
+    "docker/overrides/*": "patroni chaos",
+    "config/patroni/*": "patroni security chaos",
+    "config/etcd/*": "etcd security chaos:repairs",
+    # The path of a connection.
+    "config/haproxy/*": "haproxy security chaos:routing chaos:chaos",
+    "config/gateway/*": "haproxy patroni security attacks",
+    "config/pgbouncer/*": "pgbouncer clients chaos:pooled_switchover",
+    "docker/pgbouncer/*": "pgbouncer clients databases:fifty",
+    "docker/extension/*": "patroni pgbouncer clients applications chaos:commit site:people",
+    # Monitoring.
+    "config/watch/*": "watch chaos:watch attacks:alerts",
+    "docker/watch/*": "watch",
+    "config/clients/*": "watch clients",
+}
+# By stage, the test modules to run; an empty set stands for the whole stage.
+Concerned = dict[str, set[str]]
+
+
+def since(revision: str, root: Path) -> list[str]:
+    """Return the paths that differ from a commit, uncommitted and untracked files included."""
+
+    def git(*arguments: str) -> list[str]:
+        try:
+            output = subprocess.check_output(
+                ["git", "-C", root, *arguments], stderr=subprocess.PIPE
+            )
+        except (OSError, subprocess.CalledProcessError):
+            raise CitadelleError(
+                f"--changed : « {revision} » n'est pas un commit d'un clone git de ce projet ; "
+                "voir « git log --oneline »."
+            ) from None
+        return [*filter(None, output.decode(errors="replace").split("\0"))]
+
+    commit = f"{revision}^{{commit}}"
+    changed = git("diff", "--name-only", "--no-renames", "-z", "--end-of-options", commit, "--")
+    return sorted({*changed, *git("ls-files", "--others", "--exclude-standard", "-z")})
+
+
+def is_listed(path: str) -> bool:
+    """Tell whether a path selects less than everything."""
+    return path.startswith("tests/") or any(fnmatchcase(path, pattern) for pattern in TABLE)
+
+
+def concerned(paths: Iterable[str], sources: Sources) -> Concerned:
+    """Return the stages, and the modules in them, that some changed paths select."""
+    selected = {pair for path in paths for pair in _selected(path, sources)}
+    found: Concerned = {}
+    for stage, module in selected:
+        whole = (stage, "") in selected or stage in SEQUENTIAL
+        found.setdefault(stage, set()).update([] if whole else [module])
+    return found
+
+
+def _selected(path: str, sources: Sources) -> Iterator[tuple[str, str]]:
+    """Yield the stages that one path selects, each with a module or with an empty name for all."""
+    if not is_listed(path):
+        yield from ((stage, "") for stage in STAGES)
+    elif path.startswith("tests/") or path in PAGES:
+        yield from [("unit", "")] if path.startswith("tests/unit/") else []
+        for stage in (stage for stage in STAGES if stage not in STATIC):
+            users = (m for m in sources.modules(stage) if path in sources.test_inputs(stage, m))
+            yield from ((stage, module) for module in users)
+    else:
+        row = next(row for pattern, row in TABLE.items() if fnmatchcase(path, pattern))
+        for stage, _, name in (word.partition(":") for word in row.split()):
+            yield stage, name and sources.module(stage, name)

@@ -1,0 +1,132 @@
+"""List the stages of the verification, and the files on which the result of each depends."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import hashlib
+import tomllib
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from citadelle.base import files
+from citadelle.base.workspace import ROOT
+
+WITHOUT_TESTS = ("lint", "types")
+STATIC = (*WITHOUT_TESTS, "unit")
+LAYERS = ("etcd", "patroni", "haproxy", "pgbouncer", "e2e")
+# These stages leave the cluster as it is.
+HARMLESS = (*LAYERS, "clients", "watch", "security")
+# These may share a cluster that was made for the tests; in the complete run, each gets a new one.
+DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
+# These start their own cluster, once the shared one is gone.
+APART = (
+    *("attacks", "lifecycle", "compat", "applications", "machines"),
+    *("airgap_rpms", "airgap", "engine"),
+)
+STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
+# These always run all their modules: each module continues from the state that the last one left.
+SEQUENTIAL = ("machines", "airgap", "engine")
+
+# The folder of tests/ of the stages that are not named after theirs.
+FOLDERS = {
+    "chaos": "resilience",
+    "attacks": "security",
+    "airgap_rpms": "airgap",
+    "airgap": "offline",
+}
+# The stages that a stage runs again on a machine of its own.
+NESTED = {"airgap": (*HARMLESS, "chaos"), "engine": ("etcd", "patroni", "haproxy")}
+# The pages of the manual that tests execute, with the stages that do.
+PAGES = {
+    "docs/connexion.md": ("clients",),
+    "docs/tutoriel.md": ("lifecycle",),
+    "docs/exemples/ancien_serveur.sql": ("current", "databases", "machines"),
+    "docs/exemples/application.py": ("e2e",),
+    "docs/exemples/databases.yml": ("applications",),
+    "docs/exemples/reprise.py": ("clients",),
+    "docs/exemples/sans-citadelle.sh": ("backup",),
+}
+# pytest loads these for every stage.
+COMMON = ("tests/__init__.py", "tests/conftest.py", "tests/stage_plugin.py")
+
+
+class Sources:
+    """The project's files as they are now, committed or not; a bundle has no git to ask."""
+
+    def __init__(self, root: Path = ROOT) -> None:
+        project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+        wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
+        paths = {root / name for name in wheel["force-include"]}
+        paths |= {path for name in wheel["only-include"] for path in (root / name).rglob("*")}
+        self.root = root
+        self.digests = {
+            path.relative_to(root).as_posix(): f"{files.mode(path)} {files.digest(path, 'sha256')}"
+            for path in paths
+            if path.is_file() and "__pycache__" not in path.parts
+        }
+        self.product = {
+            name
+            for name in self.digests
+            if not name.startswith(("tests/", "docs/", ".ci/")) and not name.endswith(".md")
+        }
+        self._helpers = functools.cache(lambda name: {*self._find_helpers(name)})
+
+    def modules(self, stage: str) -> list[str]:
+        """Return the test modules of a stage that needs a cluster."""
+        return sorted(name for name in self._folder(stage) if _is_test(name))
+
+    def module(self, stage: str, name: str) -> str:
+        """Return the path of the module ``test_NAME.py`` of a stage."""
+        return f"tests/{FOLDERS.get(stage, stage)}/test_{name}.py"
+
+    def stage_key(self, stage: str) -> str:
+        """Return the digest of the files on which the result of a stage depends."""
+        if stage in STATIC:  # the linters and the unit tests read the manual and the other tests
+            return self._key(self.digests)
+        run = (stage, *NESTED.get(stage, ()))
+        tests = (self.test_inputs(one, *self.modules(one)) for one in run)
+        return self._key(self.product.union(*tests))
+
+    def module_key(self, stage: str, module: str) -> str:
+        """Return the same for one test module: the other modules of its stage do not count."""
+        return self._key(self.product | self.test_inputs(stage, module))
+
+    def test_inputs(self, stage: str, *modules: str) -> set[str]:
+        """Return some test modules with the fixtures, helpers, data and pages that they use."""
+        found = {*modules, *COMMON, *(name for name in self._folder(stage) if not _is_test(name))}
+        unread = [*found]
+        while unread:
+            new = self._helpers(unread.pop()) - found
+            found |= new
+            unread += new
+        return found | {page for page, users in PAGES.items() if stage in users}
+
+    def _folder(self, stage: str) -> list[str]:
+        folder = f"tests/{FOLDERS.get(stage, stage)}/"
+        return [n for n in self.digests if n.startswith(folder) and not n.endswith(".md")]
+
+    def _find_helpers(self, name: str) -> Iterator[str]:
+        """Yield the files of tests/ that a file imports, or that it names and has beside it."""
+        if name not in self.digests or not name.endswith(".py"):
+            return
+        try:
+            tree = ast.parse((self.root / name).read_bytes())
+        except SyntaxError:  # pytest reports it
+            return
+        for node in ast.walk(tree):
+            paths = []
+            if isinstance(node, ast.ImportFrom) and node.module:
+                folder = node.module.replace(".", "/")
+                paths = [f"{folder}.py", *(f"{folder}/{one.name}.py" for one in node.names)]
+            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+                paths = [f"{name.rpartition('/')[0]}/{node.value}"]
+            yield from (p for p in paths if p.startswith("tests/") and p in self.digests)
+
+    def _key(self, names: Iterable[str]) -> str:
+        rows = "".join(f"{name} {self.digests.get(name)}\n" for name in sorted(names))
+        return hashlib.sha256(rows.encode()).hexdigest()[:12]
+
+
+def _is_test(name: str) -> bool:
+    return name.rpartition("/")[2].startswith("test_") and name.endswith(".py")

@@ -1,4 +1,4 @@
-"""Invoke tasks: the operator's commands, laid out. Each lives in ``citadelle/commands/``."""
+"""Build the Invoke namespace from the tasks defined in ``citadelle/commands/``."""
 
 from invoke.collection import Collection
 

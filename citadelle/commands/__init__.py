@@ -1,1 +1,4 @@
-"""The operator's commands, by room; `tasks.py` lays them out. Thin: no logic lives here."""
+"""The Invoke tasks: options, help and exit codes. `tasks.py` arranges them in groups.
+
+Each task imports its code when it runs, so that the help starts fast.
+"""

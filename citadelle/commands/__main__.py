@@ -1,4 +1,4 @@
-"""The command line: `citadelle` once installed, `invoke` as `./bootstrap` runs it."""
+"""The command-line entry point: `citadelle` when installed, `invoke` under `./bootstrap`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from citadelle.base.workspace import INSTALLED, ROOT
 from citadelle.commands import usage
 
 ADVICE = "« invoke --list » montre les commandes, « invoke --help COMMANDE » ses options."
-# Invoke's words (parser/parser.py, program.py), and ours; the first group is what was typed.
+# These translate Invoke's errors (parser/parser.py, program.py); group 1 is what was typed.
 MISTAKES = {
     r"No idea what '(.*)' is!": "« {} » : ni commande, ni option, ni valeur attendue ici{hint}",
     r"'(.*)' did not receive required positional arguments: '(.*)'": "invoke {} : il manque --{}",
@@ -36,49 +36,49 @@ OPTIONAL_ARGUMENTS = dict.fromkeys(("machines.resume", "machines.reboot"), "--ma
 
 
 class ProjectLoader(FilesystemLoader):
-    """Takes the project's tasks.py, never one of the folder where the operator stands."""
+    """Load the project's tasks.py, never one from the operator's working directory."""
 
     @property
     def start(self) -> str:
-        """Where the search begins."""
+        """The directory where the search for tasks.py begins."""
         return str(self._start or ROOT)
 
 
 class Operator(Program):
-    """Invoke itself but for its help and its parser's messages, and exit code 2 instead of 1."""
+    """Invoke with French help and parser errors, and exit code 2 for a mistyped task or option."""
 
     typed = program.INVOKE
 
     def parse_core(self, argv: list[str] | None) -> None:
         """Read the options that come before any task."""
-        program.call(self.typed, self._words())
+        program.call(self.typed, self._known_words())
         uncached = sys.dont_write_bytecode
-        with self._mistakes(code=1):
+        with self._translate_errors(code=1):
             super().parse_core(argv)
-        # Invoke turns the cache off: every command would compile a checkout anew. pip has
-        # compiled an installed package, beside which nothing is written.
+        # Invoke disables the bytecode cache, so every command would recompile a checkout. Keep it
+        # disabled for an installed package, which pip has already compiled.
         if not INSTALLED:
             sys.dont_write_bytecode &= uncached
 
     def normalize_argv(self, argv: list[str] | None) -> None:
-        """Read `TASK --help` as `--help TASK`: Invoke would first ask for the task's arguments."""
+        """Rewrite `TASK --help` as `--help TASK`; Invoke would demand the task's arguments."""
         super().normalize_argv(argv)
         if self.argv[2:] == ["--help"] and not self.argv[1].startswith("-"):
             self.argv = [self.argv[0], "--help", self.argv[1]]
 
     def parse_collection(self) -> None:
-        """Import the tasks, for a bare ``--help`` too."""
+        """Import the tasks, even for a bare ``--help``."""
         if self.namespace is None and self.args.help.value is True:
             self.load_collection()
-            self.namespace = self.collection  # else Invoke prints the help here, without tasks
+            self.namespace = self.collection  # or Invoke prints the help without the tasks
         super().parse_collection()
-        program.call(self.typed, self._words())
+        program.call(self.typed, self._known_words())
 
     def load_collection(self) -> None:
         """Import tasks.py; each task imports its own code when it runs."""
-        # httpx goes on without its own command line, which would import click and pygments.
+        # Block httpx's optional command line, which would import click and pygments.
         sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]  # None: ImportError
-        # Modules live as long as the process: the collector would walk them again and again.
+        # Modules live as long as the process, so keep the garbage collector from rescanning them.
         gc.set_threshold(100_000)
         atexit.register(gc.freeze)
         super().load_collection()
@@ -86,23 +86,23 @@ class Operator(Program):
     def parse_tasks(self) -> None:
         """Read the tasks and their options."""
         words = self.core.unparsed
-        for place, (task, word) in enumerate(pairwise(words), 1):
+        for index, (task, word) in enumerate(pairwise(words), 1):
             if (
                 task in OPTIONAL_ARGUMENTS
                 and not word.startswith("-")
-                and word not in self._words()
+                and word not in self._known_words()
             ):
-                words[place] = f"{OPTIONAL_ARGUMENTS[task]}={word}"
-        with self._mistakes():
+                words[index] = f"{OPTIONAL_ARGUMENTS[task]}={word}"
+        with self._translate_errors():
             super().parse_tasks()
 
     def parse_cleanup(self) -> None:
-        """Answer ``--help`` and ``--list``, which may name a task too."""
-        with self._mistakes():
+        """Handle ``--help`` and ``--list``, whose argument may also be mistyped."""
+        with self._translate_errors():
             super().parse_cleanup()
 
     def execute(self) -> None:
-        """Run the tasks; Invoke prints the message that one ends with."""
+        """Run the tasks, and put the name that the program was called by in their exit message."""
         try:
             super().execute()
         except Exit as end:
@@ -110,39 +110,39 @@ class Operator(Program):
             raise
 
     def print_version(self) -> None:
-        """Show the project's version too, apart: scripts may read Invoke's."""
+        """Add the project's version on stderr, since scripts may parse Invoke's on stdout."""
         super().print_version()
         print("citadelle", release.current(), file=sys.stderr)
 
     def print_help(self) -> None:
-        """Show the commands by job."""
+        """Print the commands by topic."""
         usage.overview(self.typed, self.collection)
 
     def print_task_help(self, name: str) -> None:
-        """Show one command."""
+        """Print the help of one command."""
         usage.command(self.typed, self.collection, name, self.parser.contexts[name])
 
-    def _words(self) -> list[str]:
-        """Return what may follow the program's name: its options, and the tasks once loaded."""
+    def _known_words(self) -> list[str]:
+        """Return the valid first words: the global options, and the tasks once they are loaded."""
         tasks = self.collection.task_names if hasattr(self, "collection") else {}
         aliases = [alias for names in tasks.values() for alias in names]
         return [*tasks, *aliases, *self.initial_context.flag_names()]
 
     @contextlib.contextmanager
-    def _mistakes(self, code: int = 2) -> Iterator[None]:
+    def _translate_errors(self, code: int = 2) -> Iterator[None]:
         try:
             yield
         except (ParseError, Exit) as error:
-            if not str(error):  # the end of --help and --list
+            if not str(error):  # --help and --list end with an empty Exit
                 raise
             options = getattr(error, "context", None)
-            known = [*self._words(), *(options.flags if options else ())]
-            said = f"erreur : {in_french(str(error), known)}.\n{ADVICE}"
-            raise Exit(program.named(said), code=code) from None
+            known = [*self._known_words(), *(options.flags if options else ())]
+            text = f"erreur : {in_french(str(error), known)}.\n{ADVICE}"
+            raise Exit(program.named(text), code=code) from None
 
 
 class Citadelle(Operator):
-    """The installed command; scripts may read `invoke --list` and `--version`, which stay."""
+    """The installed command. It has its own `--list` and `--version`; scripts parse Invoke's."""
 
     typed = "citadelle"
 
@@ -151,12 +151,12 @@ class Citadelle(Operator):
         print(self.typed, release.current())
 
     def list_flat(self) -> None:
-        """Show the commands by job."""
+        """Print the commands by topic."""
         usage.commands(self.collection, self.list_root or "")
 
 
 def in_french(message: str, known: Iterable[str]) -> str:
-    """Return the parser's message in French, with the known word that was meant, if any."""
+    """Translate a parser error into French, and suggest the closest known word."""
     for pattern, words in MISTAKES.items():
         if found := re.fullmatch(pattern, message):
             close = difflib.get_close_matches(found[1], list(known), n=1)
@@ -174,6 +174,6 @@ if __name__ == "__main__":
     if INSTALLED:
         main()
     else:
-        # As invoke/main.py, which the same options and the same completion come from.
+        # Mirror invoke/main.py, to keep the same options and shell completion.
         names = ["invoke", "inv"]
         Operator(__version__, name="Invoke", binary="inv[oke]", binary_names=names).run()

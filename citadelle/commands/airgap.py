@@ -1,4 +1,4 @@
-"""What a network without Internet needs."""
+"""The `airgap.*` tasks, which gather packages and bundles for a network without Internet access."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""English names for the options that have a French one."""
+"""Add English aliases to the options that have a French name."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ ENGLISH = {"base": "database", "depots": "repositories"}
 
 
 def add(tasks: Collection) -> None:
-    """Have every task take both; Invoke's decorator has no way to say so."""
+    """Make every task accept the English option names; Invoke's decorator cannot declare them."""
     for name in tasks.task_names:
-        tasks[name].arg_opts = partial(_named, tasks[name].arg_opts)
+        tasks[name].arg_opts = partial(_with_alias, tasks[name].arg_opts)
 
 
-def _named(describe: Callable[..., dict[str, Any]], name: str, *more: object) -> dict[str, Any]:
+def _with_alias(
+    describe: Callable[..., dict[str, Any]], name: str, *more: object
+) -> dict[str, Any]:
     found = describe(name, *more)
     if name in ENGLISH:
         found["names"] = [*found["names"], ENGLISH[name]]

@@ -1,4 +1,4 @@
-"""The site's certificate authority: ask it, import its answer, leave it."""
+"""The tasks that request, import and revert certificates signed by the site's authority."""
 
 from __future__ import annotations
 

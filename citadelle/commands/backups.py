@@ -1,4 +1,4 @@
-"""Backups: taken now, listed, checked."""
+"""The `backup.*` tasks, and the `vault.*` tasks that save the configuration and the keys."""
 
 from __future__ import annotations
 
@@ -61,11 +61,11 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
         kind = next((k for k, v in BACKUP_TYPES.items() if v == TYPES.get(folded(kind))), kind)
         if kind not in BACKUP_TYPES:
             raise CitadelleError(f"Sorte inconnue : {kind} (connues : {', '.join(BACKUP_TYPES)}).")
-        with Steps().step(f"Sauvegarde {kind}") as tell:
-            backups.take(cluster, BACKUP_TYPES[kind], tell, attach=True)
+        with Steps().step(f"Sauvegarde {kind}") as report:
+            backups.take(cluster, BACKUP_TYPES[kind], report, attach=True)
         found = repository.read(pgbackrest.state(cluster.topology))
         flawed = backups.damage(found) if found.backups[-1].error else ()
-        _judge([*backups.damaged_nodes(cluster.topology, found), *flawed])
+        _exit_on_problems([*backups.damaged_nodes(cluster.topology, found), *flawed])
 
 
 @task(name="list", help=JSON)
@@ -164,7 +164,9 @@ def backup_check(_c: Context) -> None:
         except CitadelleError as error:
             problems.append(str(error))
         found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
-        _judge([*problems, *_problems(cluster, found), *mirror.warnings(topology, found)])
+        _exit_on_problems(
+            [*problems, *_problems(cluster, found), *mirror.warnings(topology, found)]
+        )
 
 
 @task(name="verify")
@@ -176,15 +178,15 @@ def backup_verify(_c: Context) -> None:
     with operator(GOES_ON):
         cluster = current_cluster()
         backups.require(cluster.topology)
-        with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as tell:
-            backups.verify(cluster, tell)
+        with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as report:
+            backups.verify(cluster, report)
         found = repository.read(pgbackrest.state(cluster.topology))
-        _judge([*backups.damage(found), *backups.holes(found, cluster.settings)])
+        _exit_on_problems([*backups.damage(found), *backups.holes(found, cluster.settings)])
         console.print("Rien n'est abîmé.")
 
 
 def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str]:
-    """Return what needs somebody; a stray timeline that a backup has followed is only shown."""
+    """Return the problems to act on; a stray timeline older than a backup is only a warning."""
     from citadelle.backup import backups
 
     topology = cluster.topology
@@ -194,7 +196,7 @@ def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str
     return problems
 
 
-def _judge(problems: list[str]) -> None:
+def _exit_on_problems(problems: list[str]) -> None:
     if problems:
         warn(problems)
         raise Exit("", code=1)

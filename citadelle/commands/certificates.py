@@ -1,4 +1,4 @@
-"""Certificates: issue them, list them, check them."""
+"""The `certs.*` tasks: issue, renew and check certificates, or have the site's CA sign them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def certs(_c: Context, detail: bool = False) -> None:
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
         if env_file.outdated(home().env_file)[1]:
-            current_cluster()  # if it is refused, the earlier release can still read it
+            current_cluster()  # validate first, while the earlier release can still read the file
         if env.place(home()):
             console.print("machines.yml créé : tout sur cette machine.")
         if env.needs_migration(home()):
@@ -66,7 +66,7 @@ def certs_renew(_c: Context) -> None:
 
     with operator("la même commande reprend où elle en était"), alone("certs.renew"):
         cluster = current_cluster()
-        pki.fingerprint(cluster.home)  # no authority is made here
+        pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
         applied.refuse_older(cluster)
         issued = pki.ensure(cluster)
         executor.online(OperationContext(cluster), certificates=True)

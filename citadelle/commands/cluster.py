@@ -1,4 +1,4 @@
-"""From .env to a running cluster and back: its life, its state, its changes."""
+"""The lifecycle and status tasks: env, build, start, down, destroy, status, doctor and others."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
     from citadelle.observe.operations import dr_state, upgrade_state
 
     with operator(), alone("destroy"):
-        cluster = current_cluster(namesake=True)  # it removes by authority
+        cluster = current_cluster(namesake=True)  # objects are removed by CA fingerprint
         name, authority = cluster.name, ca or pki.fingerprint(cluster.home)
         if not yes:
             asked = f"Données et sauvegardes de « {name} » perdues. Tapez son nom : "

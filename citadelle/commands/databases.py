@@ -1,4 +1,4 @@
-"""Databases and roles of applications: one at a time, beside ``databases.yml``."""
+"""The tasks that add a database, a password or an extension, manage a slot or run an import."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
         "lc_collate": "Au lieu de --locale, le tri de la libc d'un ancien serveur : en_US.UTF-8…",
     },
 )
-def db_add(  # its options
+def db_add(
     _c: Context,
     name: str,
     owner: str = "",
@@ -64,7 +64,7 @@ def db_add(  # its options
 
 
 def named(name: str) -> str:
-    """Return a name as the file would have it; CitadelleError for one that cannot serve."""
+    """Return the name as databases.yml spells it; raise CitadelleError if it is invalid."""
     from citadelle.model.catalog import catalog_file
 
     try:
@@ -74,7 +74,7 @@ def named(name: str) -> str:
 
 
 def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
-    """Write a database into the file unless it is declared so, and create it."""
+    """Add a database to databases.yml unless it is already declared identically, and create it."""
     from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
@@ -98,7 +98,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
         if future.settings.catalog.having("pg_cron") != cluster.settings.catalog.having("pg_cron"):
             raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
         declared.check(future.topology, leader)
-        # Nobody asked for them: they might restart every node.
+        # Do not apply unrelated pending changes: they might restart every node.
         planner.refuse_pending(cluster)
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
@@ -139,12 +139,12 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
             role = accounts.make_second(cluster.topology, leader, role)
         elif reader:
             role = accounts.make_reader(cluster.topology, leader, base)
-        # Who only reads does so on the replicas.
+        # A read-only account is given the replicas' URLs.
         give_password(cluster, base, role, "_ro" if reader else "")
 
 
 def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:
-    """Return the role that a name stands for, and a database that it enters."""
+    """Resolve a database or role name; return a database that the role may use, and the role."""
     from citadelle.model.catalog import FILE
 
     s = cluster.settings
@@ -275,8 +275,8 @@ def db_import(
             console.print(f"« {name} » ne suit plus l'autre serveur ; ses tables restent.")
             return
         steps = Steps()
-        with steps.step(f"Copie de « {name} »") as tell:
-            found.follow(tell)
+        with steps.step(f"Copie de « {name} »") as report:
+            found.follow(report)
         if not finish:
             console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
             console.print(
@@ -285,16 +285,16 @@ def db_import(
                 soft_wrap=True,
             )
             return
-        with steps.step("Dernières écritures et séquences") as tell:
-            differences = found.finish(tell)
+        with steps.step("Dernières écritures et séquences") as report:
+            differences = found.finish(report)
         console.print(plain(comparison.verdict(differences)), soft_wrap=True)
         console.print(f"« {name} » est ici : son application peut y écrire.")
 
 
 def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> None:
-    """Draw one, and show it once: PostgreSQL alone keeps what it needs to check it.
+    """Generate a password and show it once; only PostgreSQL keeps a verifier of it.
 
-    ``suffix`` chooses among the poolers' entries for the database.
+    ``suffix`` selects one of PgBouncer's entries for the database.
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts, listing

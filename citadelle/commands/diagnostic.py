@@ -1,4 +1,4 @@
-"""Why it is slow: the sessions of this moment, the queries of the past."""
+"""The diagnostic tasks: live sessions, slow queries, container logs and the audit trail."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
             warn([NO_THRESHOLD])
         path = pages.REPORTS / "pgbadger.html"
         path.parent.mkdir(parents=True, exist_ok=True)
-        # Nameless, and on a disk: /tmp may be memory.
+        # Use an unnamed file beside the report, because /tmp may be in memory.
         with tempfile.TemporaryFile(dir=path.parent) as lines:
             nodes = [node for node in cluster.pg if node not in silent]
             counts = _collect(cluster, nodes, start, base, lines, steps)
@@ -100,7 +100,7 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
 def _collect(
     cluster: Cluster, nodes: list[str], start: datetime, base: str, lines: IO[bytes], steps: Steps
 ) -> pgbadger.Counts:
-    """Spool the nodes' logs; CitadelleError when they have nothing to report on."""
+    """Spool the nodes' logs; raise CitadelleError if they have no matching line."""
     from citadelle.observe import pgbadger
 
     counts = pgbadger.Counts()
@@ -114,7 +114,7 @@ def _collect(
 
 
 def _head(counts: pgbadger.Counts, start: datetime, base: str, silent: list[str]) -> pages.Head:
-    """Say what the report covers; the index, which anybody may read, gets no query."""
+    """Return the report's summary; it quotes no query, because anyone may read the index."""
     from citadelle.base import pages
 
     where = f" dans {base}" if base else ""

@@ -1,4 +1,4 @@
-"""Dedicated disks: where the data are, what moves have left, and a disk that was replaced."""
+"""The `disks.*` tasks: list dedicated disks, delete old copies, accept a replaced disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Loss of the preferred datacentre: the remote site takes over, then hands back."""
+"""The `dr.*` tasks that promote the remote site and fail back, and the failure drills."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ CONFIRM = "Phrase de confirmation, pour un script ; demandée au clavier sinon."
 
 
 def _ask(given: str) -> Ask:
-    """Return who answers: an option that carries the whole sentence, or the keyboard."""
+    """Return a prompt that answers with the --confirm value, or else reads the keyboard."""
 
     def typed(sentence: str) -> str:
         return given or input(f"Tapez « {sentence} » : ")
@@ -97,7 +97,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
 
 
 def _drill(name: str, yes: bool, runs: int = 1) -> None:
-    """Show the plan of a drill, have it confirmed, play it and tell the outcome."""
+    """Show a drill's plan, get it confirmed, run it and report the outcome."""
     from citadelle.lab.faults import command, drills
 
     with operator():

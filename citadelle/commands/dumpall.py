@@ -1,4 +1,4 @@
-"""`invoke db.load` of a whole server: its roles, each database in turn, then their declaration."""
+"""Load a pg_dumpall file for `db.load`: create the roles, load each database, then declare them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SETTINGS = "SELECT lower(name), context = 'user' FROM pg_settings;"
 
 
 class Load:
-    """One run. Its roles bear a mark until the end: run again, it takes them for its own."""
+    """One load. Its roles carry a marker comment until the end, so that a rerun reuses them."""
 
     def __init__(self, cluster: Cluster, lines: Callable[[Tell], Lines], command: str) -> None:
         self.cluster, self.topology, self.lines, self.command = (
@@ -48,8 +48,8 @@ class Load:
         self.there = declared.look(self.topology, self.leader)
 
     def run(self, *, yes: bool) -> None:
-        """Say what is left behind, load the rest; exit 1 when a database was left."""
-        with Steps().step("Lecture du pg_dumpall") as tell, closing(self.lines(tell)) as sql:
+        """List what is skipped and load the rest; exit with code 1 if a database was skipped."""
+        with Steps().step("Lecture du pg_dumpall") as report, closing(self.lines(report)) as sql:
             server = dumpall_text.Server.of(sql)
         wanted = [d for d in server.databases if d.name not in SYSTEM_DATABASES or d.holds_data]
         refused = {one.name: why for one in wanted if (why := self._refusal(one))}
@@ -61,31 +61,33 @@ class Load:
         )
         left = [*(f"base {name} : {why}" for name, why in refused.items()), *plan.left()]
         warn(f"Non repris, {one}" for one in left)
-        future = self._checked(plan)
+        future = self._check(plan)
         if refused and not yes:
             confirm("Tapez « oui » pour charger le reste : ", "oui", "Rien n'a été chargé.")
         try:
-            self._fill(plan, future)
+            self._load_databases(plan, future)
         except CitadelleError as error:
             raise CitadelleError(
                 f"{error}\nCorrigez cette base dans le fichier, ou ôtez-l'en, puis relancez : les "
                 "précédentes sont gardées, et seront ouvertes à la fin."
             ) from None
-        self._open(plan)
+        self._declare(plan)
         if refused:
             raise Exit(f"Bases non reprises : {', '.join(map(printable, refused))}.", code=1)
 
     def _sql(self, sql: str) -> str:
         return run_sql(self.topology, self.leader, sql)
 
-    def _done(self, name: str) -> Outcome | None:
+    def _loaded(self, name: str) -> Outcome | None:
         found = load_state.find(self.topology, self.leader, name, self.command)
         return Outcome(**found) if found else None
 
     def _refusal(self, one: Survey) -> str:
         if one.name in (*self.there.databases, *self.cluster.settings.databases):
             return (
-                "" if self._done(one.name) else "ce nom est pris (--source et --base la renomment)"
+                ""
+                if self._loaded(one.name)
+                else "ce nom est pris (--source et --base la renomment)"
             )
         try:
             catalog_edit.added(self.cluster, one.name, loading.declaration(one.name, one))
@@ -94,11 +96,11 @@ class Load:
             return " ; ".join(str(error).split("\n  ")[1:]) or str(error)
         return ""
 
-    def _checked(self, plan: Plan) -> Cluster:
-        """Return the cluster as it will be declared; CitadelleError if it could not be."""
+    def _check(self, plan: Plan) -> Cluster:
+        """Return the cluster as it will be declared; raise CitadelleError if that would fail."""
         if not (plan.taken or plan.roles):
             raise CitadelleError("Rien à charger.")
-        todo = [one for one in plan.taken if not self._done(one.name)]
+        todo = [one for one in plan.taken if not self._loaded(one.name)]
         if kept := ", ".join(one.name for one in plan.taken if one not in todo):
             warn(
                 [f"Déjà chargées, d'après le fichier d'alors : {kept} (« invoke db.drop » sinon)."]
@@ -117,28 +119,28 @@ class Load:
         for one in todo:
             target = future.settings.catalog.database(one.name)
             warn(
-                f"{one.name} : {said}"
-                for said in loading.announced(self.topology, self.leader, target, one)
+                f"{one.name} : {warning}"
+                for warning in loading.announced(self.topology, self.leader, target, one)
             )
         return future
 
-    def _fill(self, plan: Plan, future: Cluster) -> None:
+    def _load_databases(self, plan: Plan, future: Cluster) -> None:
         if plan.roles.keys() - self.there.roles.keys():
             self._sql(f"{accounts.UNSEEN}{plan.creation(self.mark)}")
-        with Steps().step("Chargement des bases") as tell, closing(self.lines(tell)) as sql:
+        with Steps().step("Chargement des bases") as report, closing(self.lines(report)) as sql:
             for one, (_, dump) in zip(plan.server.databases, dumpall_text.parts(sql), strict=False):
-                if dump and one in plan.taken and not self._done(one.name):
+                if dump and one in plan.taken and not self._loaded(one.name):
                     console.print(plain(f"    {one.name}"))
                     target = future.settings.catalog.database(one.name)
                     work = LoadJob(self.topology, self.leader, target, one, command=self.command)
                     work.family = plan.roles.keys()
-                    loading.load(work, dump, tell)
+                    loading.load(work, dump, report)
 
-    def _open(self, plan: Plan) -> None:
+    def _declare(self, plan: Plan) -> None:
         cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
         executor.online(OperationContext(cluster))
         for one in plan.taken:
-            if not (outcome := self._done(one.name)):
+            if not (outcome := self._loaded(one.name)):
                 raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")
             warn(outcome.notes)
             console.print(plain(outcome.shown(one.name)), soft_wrap=True)

@@ -1,4 +1,4 @@
-"""The databases at one look, one in detail, and one written to a file."""
+"""The read-only database tasks: list, show, dump, and the review of privileges."""
 
 from __future__ import annotations
 
@@ -63,10 +63,10 @@ def db_show(_c: Context, name: str, json: bool = False) -> None:
         if json:
             write_json(one)
         else:
-            console.print(plain("\n".join(_described(one))), soft_wrap=True, emoji=False)
+            console.print(plain("\n".join(_describe(one))), soft_wrap=True, emoji=False)
 
 
-def _described(one: dict[str, Any]) -> Iterator[str]:
+def _describe(one: dict[str, Any]) -> Iterator[str]:
     yield f"{one['name']}, à {one['owner']} : {_size(one)}"
     if one["encoding"]:
         used = quantity(one["connections"], "connexion")
@@ -106,8 +106,8 @@ def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
         writer.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
         source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
         dump = writer.Dump(s, s.catalog.database(name), source, create)
-        with Steps().step(f"Dump de « {plain(name)} »") as tell:
-            dump.write(path, tell)
+        with Steps().step(f"Dump de « {plain(name)} »") as report:
+            dump.write(path, report)
         where = "postgres" if create else "une base vide"
-        said = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
-        console.print(plain(f"{said} À jouer par psql dans {where}."), soft_wrap=True)
+        summary = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
+        console.print(plain(f"{summary} À jouer par psql dans {where}."), soft_wrap=True)

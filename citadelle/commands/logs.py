@@ -1,4 +1,4 @@
-"""What the components say, and who did what in the data."""
+"""The tasks that show container logs and search the audit trail."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
         names = show.writers(node) or cluster.topology.container_names
         services = [*map(cluster.topology.service, names)]
 
-        def tell(machine: Machine) -> None:
+        def print_logs(machine: Machine) -> None:
             own = (service for service in services if service.machine == machine)
             argv = compose.project(cluster).log_command(
                 *own, lines=0 if follow else 200, follow=follow
@@ -44,7 +44,7 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
                     sys.stdout.flush()
 
         with contextlib.suppress(KeyboardInterrupt):
-            engine.each(dict.fromkeys(service.machine for service in services), tell)
+            engine.each(dict.fromkeys(service.machine for service in services), print_logs)
 
 
 @task(

@@ -1,4 +1,4 @@
-"""The servers that carry the cluster: whether they can, what they lack, what enters them."""
+"""The server tasks: check and prepare machines, list their flows, drain, reboot and resume them."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ def flows(_c: Context, form: str = "") -> None:
         elif form == "csv":
             sys.stdout.write(matrix.sheet(found))
         elif form in firewalls:
-            ruled = (entrance for entrance in found if entrance.ruled)
-            for _, rows in groupby(ruled, key=lambda entrance: entrance.machine):
+            ruled = (endpoint for endpoint in found if endpoint.ruled)
+            for _, rows in groupby(ruled, key=lambda endpoint: endpoint.machine):
                 sys.stdout.write(firewalls[form]([*rows]))
         else:
             raise CitadelleError(f"« {form} » : attendu csv, {', '.join(firewalls)}.")

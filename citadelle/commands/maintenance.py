@@ -1,4 +1,4 @@
-"""A server's maintenance: out of service, rebooted, back in service."""
+"""The tasks that drain a server, reboot it and return it to service."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Numbers on a command line: Invoke casts by the type of a parameter's default value.
+"""Extend Invoke's options: validated numbers, and English aliases for the French names.
 
-With plain ``int`` and ``float`` a mistake would end in a traceback.
+Invoke casts a value to the type of the parameter's default. With plain ``int`` and ``float``, a
+typing mistake would end in a traceback.
 """
 
 from __future__ import annotations
@@ -11,29 +12,29 @@ from invoke.exceptions import Exit
 
 
 class Whole(int):
-    """A whole number, or a message and exit code 2."""
+    """An integer option; an invalid value exits with a message and code 2."""
 
     def __new__(cls, value: str | int) -> Whole:
-        """Read what was typed."""
+        """Parse the command-line value."""
         try:
             return super().__new__(cls, value)
         except ValueError:
-            raise _refused(value, "un nombre entier (comme 30)") from None
+            raise _invalid(value, "un nombre entier (comme 30)") from None
 
 
 class Number(float):
-    """A finite number, decimal point or not, or a message and exit code 2."""
+    """A finite decimal option; an invalid value exits with a message and code 2."""
 
     def __new__(cls, value: str | float) -> Number:
-        """Read what was typed."""
+        """Parse the command-line value."""
         try:
             found = super().__new__(cls, value)
         except ValueError:
             found = None
         if found is None or not math.isfinite(found):
-            raise _refused(value, "un nombre, sans unité (comme 0.5)")
+            raise _invalid(value, "un nombre, sans unité (comme 0.5)")
         return found
 
 
-def _refused(value: object, expected: str) -> Exit:
+def _invalid(value: object, expected: str) -> Exit:
     return Exit(f"erreur : « {value} » n'est pas {expected}.", code=2)

@@ -1,4 +1,4 @@
-"""Who may do what."""
+"""The task that writes the review of privileges."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def db_rights(_c: Context) -> None:
     from citadelle.observe.rights import rights_report
 
     with operator():
-        # A refused run must not leave an older review behind as if it were its own.
+        # Delete the previous review first, so that it cannot pass for the result of a failed run.
         pages.forget(pages.REPORTS, rights_report.STEM)
         (pages.REPORTS / f"{rights_report.STEM}.csv").unlink(missing_ok=True)
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
-        with Steps().step("Lecture des droits") as tell:
-            accounts = rights.review(cluster, leader, tell)
+        with Steps().step("Lecture des droits") as report:
+            accounts = rights.review(cluster, leader, report)
         written = rights_report.write(pages.REPORTS, cluster.name, leader, accounts)
         names = ", ".join(str(path.relative_to(SITE)) for path in written)
         console.print(plain(f"Rapport : {names}"))

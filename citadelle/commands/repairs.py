@@ -1,4 +1,4 @@
-"""What the cluster does not repair by itself (docs/reparation.md)."""
+"""The tasks for failures that the cluster does not repair by itself (docs/reparation.md)."""
 
 from __future__ import annotations
 

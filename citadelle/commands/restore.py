@@ -1,4 +1,4 @@
-"""Going back in time: beside the cluster, or in its place."""
+"""The `restore.*` tasks for point-in-time recovery (PITR), and the restore drill."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ LATEST = "dernier"
 
 
 def _request(cluster: Cluster, text: str, export: str) -> Request:
-    """Return what the operator means, and say the moment back."""
+    """Parse --to and --from, and print the target time as it was understood."""
     from citadelle.backup import fetch, repository
     from citadelle.recovery.restore.copies import Request
 
@@ -95,7 +95,7 @@ def restore(
                 "reviendrait en arrière. Rien n'a été touché."
             )
         cluster = current_cluster()
-        # A script whose --base is empty must not restore everything.
+        # A script that passes an empty --base must not restore the whole cluster.
         if (yes and not (base or aside)) or confirm not in ("", base or cluster.name):
             raise CitadelleError(
                 f"Pour un script : --base NOM --yes, ou --confirm {cluster.name} pour tout le "
@@ -104,13 +104,13 @@ def restore(
         database, agreed = _declared(cluster, base), yes or bool(confirm)
         request = replace(_request(cluster, to, from_), timeline=timeline)
         if table:
-            _table(cluster, request, database, table)
+            _restore_table(cluster, request, database, table)
         elif aside:
-            _aside(cluster, request, database, named=bool(base))
+            _restore_aside(cluster, request, database, named=bool(base))
         elif base:
             confirmed = partial(_confirm_base, database, agreed=agreed)
             one_database.run(cluster, replace(request, base=database), confirmed, Steps())
-            _tell_kept(one_database.of(cluster, database))
+            _report_kept(one_database.of(cluster, database))
             side_copy.drop(cluster)
         else:
             steps = Steps()
@@ -130,7 +130,7 @@ def _declared(cluster: Cluster, base: str) -> str:
         ) from None
 
 
-def _table(cluster: Cluster, request: Request, database: str, table: str) -> None:
+def _restore_table(cluster: Cluster, request: Request, database: str, table: str) -> None:
     from citadelle.recovery.restore import side_copy
 
     owner = cluster.settings.databases[database]
@@ -142,7 +142,7 @@ def _table(cluster: Cluster, request: Request, database: str, table: str) -> Non
     side_copy.drop(cluster)
 
 
-def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
+def _restore_aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
     from citadelle.recovery.restore import side_copy
 
     side_copy.bring(cluster, request, Steps())
@@ -151,11 +151,11 @@ def _aside(cluster: Cluster, request: Request, database: str, *, named: bool) ->
     side_copy.deliver(cluster, Steps())
     port = side_copy.port(cluster)
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
-        _say(
+        _print(
             f"D'abord, dans un autre terminal : ssh -N -L {port}:127.0.0.1:{port} {ssh}\n"
             "Si sshd interdit les redirections : « invoke restore.tunnel »."
         )
-    _tell_copy(cluster, database, {"port": str(port)})
+    _report_copy(cluster, database, {"port": str(port)})
 
 
 @task(name="tunnel", help={"base": "La base à lire."})
@@ -168,72 +168,72 @@ def restore_tunnel(_c: Context, base: str = "") -> None:
     with operator("la copie reste"):
         backups.require((cluster := current_cluster()).topology)
         machine = cluster.topology.machine(cluster.topology.backup[0])
-        way = tunnel.libpq(machine, "127.0.0.1", side_copy.port(cluster))
-        _tell_copy(cluster, _declared(cluster, base), way)
+        endpoint = tunnel.libpq(machine, "127.0.0.1", side_copy.port(cluster))
+        _report_copy(cluster, _declared(cluster, base), endpoint)
         threading.Event().wait()
 
 
-def _tell_copy(cluster: Cluster, database: str, way: dict[str, str]) -> None:
+def _report_copy(cluster: Cluster, database: str, endpoint: dict[str, str]) -> None:
     from psycopg.conninfo import make_conninfo
 
     from citadelle import pki
 
-    port, owner = way["port"], cluster.settings.databases[database]
+    port, owner = endpoint["port"], cluster.settings.databases[database]
     ca = str(pki.clients_file(cluster.home))
-    place = make_conninfo(
+    conninfo = make_conninfo(
         host="127.0.0.1",
-        **way,
+        **endpoint,
         dbname=database,
         user=owner,
         sslmode="verify-full",
         sslrootcert=ca,
     )
-    _say(
+    _print(
         f"Copie sur 127.0.0.1:{port} ; mot de passe de {owner} : celui d'alors.\n"
-        f"  psql {shlex.quote(place)}\n« invoke restore.drop » la supprime."
+        f"  psql {shlex.quote(conninfo)}\n« invoke restore.drop » la supprime."
     )
 
 
-def _say(text: str) -> None:
-    """Print names as they are, and commands that can be copied."""
+def _print(text: str) -> None:
+    """Print text without markup or wrapping, so that names and commands can be copied."""
     console.print(plain(text), soft_wrap=True, emoji=False)
 
 
-def _tell_cost(slots: list[str]) -> None:
-    _say("Ses sessions seront coupées, à la fin ; les autres bases continuent.")
+def _report_impact(slots: list[str]) -> None:
+    _print("Ses sessions seront coupées, à la fin ; les autres bases continuent.")
     if slots:
-        _say(
+        _print(
             f"Ses slots logiques ({', '.join(slots)}) restent à l'état d'aujourd'hui : leurs "
             "consommateurs devront tout recopier."
         )
 
 
 def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False) -> None:
-    _say(
+    _print(
         f"La base « {name} » revient au {to}. Ce qui y a été écrit depuis la quitte, jusqu'aux "
         "écritures faites pendant cette commande ; si elle existe, elle reste sous un autre nom."
     )
-    _tell_cost(slots)
-    # Not the whole cluster's sentence: a script whose --base is empty is refused.
+    _report_impact(slots)
+    # This phrase differs from the whole cluster's, so a script with an empty --base is refused.
     sentence = f"ramener {name} au {to}"
     if not agreed:
         confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
 
 
-def _tell_kept(swap: Swap) -> None:
-    """Say what is kept, and what to do with it."""
+def _report_kept(swap: Swap) -> None:
+    """Print the last kept state of the database, and how to revert to it or drop it."""
     from citadelle.recovery.restore.swap import outside
 
-    _say(f"« {swap.database.name} » est en service.")
+    _print(f"« {swap.database.name} » est en service.")
     for name in [*swap.kept()][-1:]:
-        _say(
+        _print(
             f"Dernier état gardé, fermé aux applications : « {name} ».\n"
             f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"
             f"  le supprimer : invoke db.drop {shlex.quote(name)}"
         )
     here = outside(swap.ask, swap.database.name).get("slots", [])
     for slot in (slot.name for slot in swap.database.slots if slot.name not in here):
-        _say(
+        _print(
             f"Le slot {slot} ne suit pas cette base : « invoke db.slot {slot} --drop », puis "
             "« invoke up » le refait."
         )
@@ -252,28 +252,28 @@ def restore_back(_c: Context, kept: str, yes: bool = False) -> None:
     from citadelle.recovery.restore import one_database
 
     def confirmed(name: str, slots: list[str]) -> None:
-        _say(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
-        _tell_cost(slots)
+        _print(f"« {kept} » redevient « {name} », dont l'état actuel est gardé sous un autre nom.")
+        _report_impact(slots)
         if not yes:
             confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
 
     with operator("la même commande reprend"), alone("restore.back"):
-        _tell_kept(one_database.back(current_cluster(), kept, confirmed))
+        _report_kept(one_database.back(current_cluster(), kept, confirmed))
 
 
 def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
-    """Say what is given up, and have the operator type it."""
+    """Explain what a whole-cluster restore discards, and ask for the confirmation phrase."""
     console.print(
         f"Toutes les données de « {cluster.name} » reviennent au {to}. Ce qui a été écrit depuis "
         "quitte le cluster, et reste de côté jusqu'à « invoke restore.forget »."
     )
     if slots := ", ".join(slot.name for slot in cluster.settings.catalog.slots):
-        _say(
+        _print(
             f"Les slots logiques ({slots}) seront perdus : leurs consommateurs devront tout "
             "recopier, après « invoke db.slot NOM --drop » et « invoke up »."
         )
     if cluster.settings.catalog.having("pg_cron"):
-        _say(
+        _print(
             "Les tâches pg_cron restaurées reprendront aussitôt. Pour l'éviter, appliquez d'abord "
             "cron.launch_active_jobs=off (PG_SETTINGS)."
         )

@@ -1,4 +1,4 @@
-"""What changes a cluster while clients work: its plan, a switchover, Debian's corrections."""
+"""The tasks that change a running cluster: plan, up, switchover, roll and update."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PATIENCE = {
 
 
 def patience(wait: int, terminate_after: str) -> DrainTimeout:
-    """Return what --wait and --terminate-after say."""
+    """Validate --wait and --terminate-after, and return them as a drain timeout."""
     from citadelle.apply.switchover.transactions import DrainTimeout
 
     delay = Whole(terminate_after) if terminate_after else None
@@ -238,9 +238,9 @@ def update(
         work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
         engine.require()
         pki.require(work.cluster)
-        news = update_.look(work.cluster, work.steps)
-        update_.show(news)
-        if news and check:
+        updates = update_.look(work.cluster, work.steps)
+        update_.show(updates)
+        if updates and check:
             raise Exit("", code=1)
-        if news:
-            update_.run(work, news)
+        if updates:
+            update_.run(work, updates)

@@ -1,4 +1,4 @@
-"""Passwords, certificates and authorities replaced under load."""
+"""The `rotate` task, which replaces passwords, certificates and authorities without downtime."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def rotate(
 
 
 def _planes(named: list[str]) -> list[str]:
-    """Return the planes that are meant; CitadelleError for one that does not exist."""
+    """Expand --authority into planes (trust domains); raise CitadelleError for an unknown one."""
     from citadelle.apply.rotation import OUTSIDE
     from citadelle.model.topology.certificate_specs import PLANES
 
@@ -84,7 +84,7 @@ def _planes(named: list[str]) -> list[str]:
 
 
 def _show(cluster: Cluster) -> None:
-    """Print where each authority is, and who must be given what before the next step."""
+    """Print each authority's rotation stage, and the CA files to distribute before the next."""
     from citadelle import pki
     from citadelle.apply.rotation import OUTSIDE
     from citadelle.model.topology.certificate_specs import PLANES

@@ -1,4 +1,4 @@
-"""What every command shares: the cluster that it is about, and how its errors are told."""
+"""Helpers shared by the tasks: loading the cluster, locking, prompts and error reporting."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from citadelle.base.workspace import INSTALLED, home
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
 
-# Why faults are not provoked on several machines.
+# This advice is shown when fault injection is refused on several machines.
 FAULTS = (
     "ici, lancez « invoke drill.node », drill.remote ou drill.site, ou coupez le courant ou le "
     "réseau d'une machine pendant un « invoke stress »."
@@ -31,7 +31,7 @@ FAULTS = (
 
 JSON = {"json": "Écrire en JSON (interface stable)."}
 
-# What the system says most often; the rest stays in its own words.
+# These translate the most common OS errors; the others keep the system's own text.
 SYSTEM = {
     errno.ENOENT: "fichier introuvable",
     errno.EISDIR: "c'est un dossier",
@@ -44,9 +44,9 @@ SYSTEM = {
 
 @contextlib.contextmanager
 def operator(resume: str = "« invoke up » reprend où il en était") -> Iterator[None]:
-    """Turn an operator's mistake into a message and exit code 2, Ctrl-C into 130.
+    """Turn an expected error into a message and exit code 2, and Ctrl-C into exit code 130.
 
-    The end of the operator's session counts as Ctrl-C: what was begun is undone.
+    The end of the operator's session counts as Ctrl-C, so the same cleanup runs.
     """
     try:
         with terminated_as_interrupted():
@@ -56,33 +56,33 @@ def operator(resume: str = "« invoke up » reprend où il en était") -> Iterat
             "erreur : pas de terminal pour confirmer ; rien n'a été touché.", code=2
         ) from None
     except CitadelleError as error:
-        # What a component said may stand in it.
-        said = "\n".join(map(printable, str(error).splitlines()))
-        raise Exit(f"erreur : {said}", code=2) from None
+        # The message may quote a component's output, so escape its control characters.
+        message = "\n".join(map(printable, str(error).splitlines()))
+        raise Exit(f"erreur : {message}", code=2) from None
     except OSError as error:
         where = f" ({error.filename})" if error.filename else ""
-        said = SYSTEM.get(error.errno or 0, error.strerror or str(error))
-        raise Exit(f"erreur : {said}{where}.", code=2) from None
+        message = SYSTEM.get(error.errno or 0, error.strerror or str(error))
+        raise Exit(f"erreur : {message}{where}.", code=2) from None
     except KeyboardInterrupt:
         raise Exit(f"Interrompu ; {resume}.", code=130) from None
 
 
-# They only change this machine's files and images.
+# These tasks only change this machine's files and images.
 LOCAL = ("env", "certs", "build", "vault.export", "vault.import")
-# An older Citadelle may run them: they save, start again what is there, or end an outage.
+# An older Citadelle may run these tasks: they back up, restart what exists, or end an outage.
 ANY_VERSION = (*LOCAL, "start", "backup", "backup.export", "failover", "dr.promote")
-# They may begin in an empty folder.
+# These tasks may run in an empty folder.
 CREATING = ("env", "certs", "vault.import")
 
 
 @contextlib.contextmanager
 def alone(task: str) -> Iterator[None]:
-    """Let no other command change this cluster or its files meanwhile, here or from elsewhere."""
+    """Lock the cluster and its files against other commands, local or on another workstation."""
     from citadelle.clients import operator_lock
     from citadelle.model.topology import inventory
 
     if INSTALLED and task not in CREATING and not home().env_file.exists():
-        current_cluster()  # refused, before the lock leaves a build/ in just any folder
+        current_cluster()  # fail before the lock creates build/ in an unrelated folder
     with lock.held(home().lock, f"invoke {task}"):
         known = task not in LOCAL and home().machines.is_file()
         machines = inventory.load(home().machines).machines if known else ()
@@ -95,9 +95,9 @@ def alone(task: str) -> Iterator[None]:
 
 
 def current_cluster(*, namesake: bool = False) -> Cluster:
-    """Return this home's cluster, as ``.env`` describes it.
+    """Load the cluster of the current home from ``.env``.
 
-    With ``namesake``, another authority's cluster may have the same name.
+    With ``namesake``, tolerate a cluster of the same name that belongs to another authority.
     """
     from citadelle.machines import site
     from citadelle.model.cluster import Cluster
@@ -125,7 +125,7 @@ def create_env() -> bool:
 
 
 def moment(cluster: Cluster, option: str, text: str) -> datetime:
-    """Return the moment that an option names; without a time zone, in that of ``.env``."""
+    """Parse an option's timestamp; the time zone defaults to that of ``.env``."""
     from citadelle.model.parsing import timestamps
 
     try:
@@ -135,7 +135,7 @@ def moment(cluster: Cluster, option: str, text: str) -> datetime:
 
 
 def complete_env() -> bool:
-    """Bring ``.env`` up to date and say what changed; return whether anything did."""
+    """Update ``.env`` and print the changes; return whether there were any."""
     from citadelle.model import env
 
     added, gone = env.complete(home())
@@ -147,7 +147,7 @@ def complete_env() -> bool:
 
 
 def on_one_machine(cluster: Cluster, why: str) -> Cluster:
-    """Return the cluster; CitadelleError when a command has no meaning on several machines."""
+    """Return the cluster; raise CitadelleError if it spans several machines."""
     if cluster.topology.several:
         raise CitadelleError(f"Seulement quand tout est sur une machine : {why}")
     return cluster
@@ -161,35 +161,35 @@ def require_container(cluster: Cluster, name: str) -> None:
 
 
 def warn(warnings: Iterable[str]) -> None:
-    """Tell what will need somebody; nothing stops for it."""
+    """Print warnings without stopping the command."""
     for warning in warnings:
         console.print(f"[yellow]⚠[/] {plain(warning)}")
 
 
 def write_json(content: object) -> None:
-    """Print it for programs; moments are in ISO 8601."""
+    """Print JSON on standard output, with timestamps in ISO 8601."""
     text = json.dumps(content, ensure_ascii=False, indent=2, default=datetime.isoformat)
     sys.stdout.write(f"{text}\n")
 
 
 def confirm(question: str, expected: str, refusal: str) -> None:
-    """Have the operator type what shows that he has read the question; else nothing happens."""
+    """Exit with code 2 unless the operator types the expected answer."""
     if input(question).strip() != expected:
         raise Exit(refusal, code=2)
 
 
 def hidden(question: str) -> str:
-    """Ask for a secret without showing it; a script gives it on standard input."""
+    """Ask for a secret without echo; without a terminal, read it from standard input."""
     return getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
 
 
 def finish(code: int) -> None:
-    """End with a command's own exit code."""
+    """Exit silently with this code."""
     raise Exit("", code=code)
 
 
 def tools_run(*argv: str) -> None:
-    """Run a command in a tools container that lives as long as the command; end with its code."""
+    """Run a command in a temporary tools container, and exit with its code."""
     from citadelle.clients import engine
     from citadelle.deploy import toolbox
 

@@ -1,4 +1,4 @@
-"""A terminal on each component, with the operator's own certificates."""
+"""The interactive tasks (psql, etcdctl, patronictl, sh), which use the operator's certificates."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from citadelle.commands.shared import (
     tools_run,
 )
 
-# An index's predicate, a view, a default: PostgreSQL computes them as whoever asks
+# PostgreSQL evaluates index predicates, views and defaults with the caller's privileges
 # (tests/security/test_borrowed_rights.py).
 WARNING = (
     "Superutilisateur : pour administrer. Lire ici une table ou une vue de l'application exécute "
@@ -53,7 +53,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
             if sys.stdin.isatty():
                 console.print(f"[yellow]⚠[/] {WARNING}")
             argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
-            # By the environment: `\connect` keeps it.
+            # Pass the name in the environment, so that it survives `\connect`.
             _enter(cluster.topology.container(leader), *argv, PGAPPNAME=trail.signature())
         elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
             raise CitadelleError(
@@ -77,7 +77,7 @@ def etcdctl(_c: Context, arguments: str = "endpoint status -w table", user: str 
 
 
 def words(text: str) -> list[str]:
-    """Return arguments as a shell would part them; CitadelleError when a quote is left open."""
+    """Split arguments as a shell would; raise CitadelleError for an unclosed quote."""
     try:
         return shlex.split(text)
     except ValueError:

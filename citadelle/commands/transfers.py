@@ -1,4 +1,4 @@
-"""Whole databases: loaded from a pg_dump, cloned, dropped."""
+"""The tasks that load a database from a dump, clone it or drop it."""
 
 from __future__ import annotations
 
@@ -78,17 +78,17 @@ def db_load(
         if page := reader.console(path):
             warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
         lines = partial(reader.lines, cluster.topology, Patroni(cluster).require_leader(), path)
-        # Another file under the same name is another command.
+        # A different file under the same name must not resume the earlier load.
         identity = ["load", str(path.resolve()), path.stat().st_mtime_ns, owner]
         command = json.dumps(identity + ([source] if source else []))
         if whole:
-            # The file may be corrected after a database has failed.
+            # The file's date is ignored here: it may be corrected after one database has failed.
             dumpall.Load(cluster, lines, json.dumps(["dumpall", str(path.resolve())])).run(yes=yes)
             return
-        _load(cluster, lines, command, _Asked(path, base, owner, source, script))
+        _load(cluster, lines, command, _LoadOptions(path, base, owner, source, script))
 
 
-class _Asked(NamedTuple):
+class _LoadOptions(NamedTuple):
     path: Path
     base: str
     owner: str
@@ -96,20 +96,22 @@ class _Asked(NamedTuple):
     script: bool
 
 
-def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked: _Asked) -> None:
+def _load(
+    cluster: Cluster, lines: Callable[[Tell], Lines], command: str, options: _LoadOptions
+) -> None:
     """Load one database."""
     from citadelle.clients.patroni import Patroni
     from citadelle.databases.dump import dumpall_text, load_state, loading
     from citadelle.databases.dump.dump_survey import Survey
     from citadelle.databases.dump.load_job import LoadJob
 
-    path, base, owner, source, script = asked
+    path, base, owner, source, script = options
     topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
     keys: dict[str, object] = {"owner": named(owner) if owner else ""}
-    # Before a long reading.
+    # Check the target before reading the dump, which can take a long time.
     if base and not load_state.find(topology, leader, named(base), command):
         _target(cluster, leader, named(base), keys)
-    with steps.step("Lecture du dump") as tell, closing(lines(tell)) as sql:
+    with steps.step("Lecture du dump") as report, closing(lines(report)) as sql:
         if source:
             survey, rank = dumpall_text.one_database(sql, source)
         else:
@@ -120,11 +122,11 @@ def _load(cluster: Cluster, lines: Callable[[Tell], Lines], command: str, asked:
     if not (outcome := _resumed(cluster, leader, name, command)):
         target = _target(cluster, leader, name, keys)
         warn(() if script else loading.announced(topology, leader, target, survey))
-        with steps.step(f"Chargement de « {plain(name)} »") as tell:
+        with steps.step(f"Chargement de « {plain(name)} »") as report:
             work = LoadJob(topology, leader, target, survey, command=command, script=script)
-            sql = dumpall_text.dump(lines(tell), rank) if source else lines(tell)
-            outcome = loading.load(work, sql, tell)
-    _serve(cluster, name, keys if new else {}, outcome)
+            sql = dumpall_text.dump(lines(report), rank) if source else lines(report)
+            outcome = loading.load(work, sql, report)
+    _declare_loaded(cluster, name, keys if new else {}, outcome)
 
 
 @task(
@@ -154,39 +156,39 @@ def db_clone(_c: Context, source: str, name: str) -> None:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
         one = s.catalog.database(source) if source in s.databases else Database(source, source)
         if outcome := _resumed(cluster, leader, name, command := json.dumps(["clone", source])):
-            _serve(cluster, name, {} if name in s.databases else _like(one), outcome)
+            _declare_loaded(cluster, name, {} if name in s.databases else _clone_keys(one), outcome)
             return
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
-        target = _target(cluster, leader, name, keys := _like(one))
+        target = _target(cluster, leader, name, keys := _clone_keys(one))
         theirs = [
             one.owner,
             *map(one.holder, SHARED),
             *(suffixed(one.owner, e) for e in (SECOND, READER)),
         ]
-        with Steps().step(f"Copie de « {plain(source)} »") as tell:
+        with Steps().step(f"Copie de « {plain(source)} »") as report:
             origin = Source.node(cluster.topology, leader, source)
             outcome = transfer.copy(
-                cluster, origin, target, tell, apart_from=theirs, command=command
+                cluster, origin, target, report, apart_from=theirs, command=command
             )
-        _serve(cluster, name, keys, outcome)
+        _declare_loaded(cluster, name, keys, outcome)
 
 
 def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
-    """Return what this command had loaded under this name, if it was cut short after that."""
+    """Return the outcome of an earlier run that loaded this database and was then interrupted."""
     from citadelle.databases.dump import load_state, loader
     from citadelle.databases.dump.load_job import Outcome
 
     if not (found := load_state.find(cluster.topology, leader, name, command)):
         return None
-    said = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
-    console.print(plain(said), soft_wrap=True)
+    message = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
+    console.print(plain(message), soft_wrap=True)
     loader.clear(cluster.topology, leader)
     return Outcome(**found)
 
 
-def _like(one: Database) -> dict[str, object]:
-    """Return a clone's keys: its source's, but for the owner, the slots and the reserved pool."""
+def _clone_keys(one: Database) -> dict[str, object]:
+    """Return a clone's declaration: its source's, without the owner, slots and reserved pool."""
     from citadelle.model.catalog import catalog_file
 
     return {
@@ -210,7 +212,7 @@ def _like(one: Database) -> dict[str, object]:
 
 
 def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]) -> Database:
-    """Return the database to fill; CitadelleError if it could not be filled, or declared after."""
+    """Return the database to load; CitadelleError if loading or declaring it would fail."""
     from citadelle.apply.plan import planner
     from citadelle.databases import declared
     from citadelle.databases.dump import loader, loading
@@ -248,8 +250,10 @@ def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
     return target
 
 
-def _serve(cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome) -> None:
-    """Declare a database that is whole, and say how to enter it."""
+def _declare_loaded(
+    cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
+) -> None:
+    """Declare a fully loaded database, and print how to connect to it."""
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts
     from citadelle.databases.dump import load_state
@@ -296,7 +300,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
             future = catalog_edit.removed(cluster, name)[1]
             if not one.begun:
                 planner.refuse_pending(cluster)
-        console.print(plain(_described(one)), soft_wrap=True)
+        console.print(plain(_describe(one)), soft_wrap=True)
         if going := dropping.roles_of(future.topology, leader, one)[1]:
             console.print(
                 plain(f"Rôles qui partent avec elle : {', '.join(going)}."), soft_wrap=True
@@ -315,7 +319,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         console.print(plain("\n".join(lines)), soft_wrap=True)
 
 
-def _described(one: dropping.DropPlan) -> str:
+def _describe(one: dropping.DropPlan) -> str:
     from citadelle.clients.jobs import MEBI
 
     if one.size is None:

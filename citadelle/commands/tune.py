@@ -1,4 +1,4 @@
-"""Settings that suit the machines: proposed, and written to ``.env`` on request."""
+"""The `tune` task, which proposes settings that fit the machines and can write them to ``.env``."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def tune(_c: Context, write: bool = False) -> None:
     """
     with operator("le cluster n'a pas été touché"):
         cluster = current_cluster()
-        changes = _proposed(cluster)
+        changes = _propose(cluster)
         if not changes:
             console.print("Rien à changer : .env a déjà ces valeurs.")
         elif write:
@@ -41,8 +41,8 @@ def tune(_c: Context, write: bool = False) -> None:
             console.print(f"Rien n'est changé. « invoke tune --write » écrit .env ; puis {NEXT}")
 
 
-def _proposed(cluster: Cluster) -> dict[str, str]:
-    """Show what suits the machines; return the variables that would change."""
+def _propose(cluster: Cluster) -> dict[str, str]:
+    """Print the proposed settings, and return the variables that would change."""
     from citadelle.model.settings import tuning
     from citadelle.model.topology import sizing
 
@@ -52,20 +52,20 @@ def _proposed(cluster: Cluster) -> dict[str, str]:
     proposed = sizing.propose(topology, share)
     advice = [*sizing.compared(cluster.settings, proposed)]
     for machine, size in sizes.items():
-        console.print(plain(f"{machine.name} : {_told(size)}"))
-    console.print(f"Pour chaque PostgreSQL : {_told(share)}", _grid(advice))
+        console.print(plain(f"{machine.name} : {_format_size(size)}"))
+    console.print(f"Pour chaque PostgreSQL : {_format_size(share)}", _grid(advice))
     if proposed.pg_memory_mb > share.memory_mb:
         console.print(
             f"Attention : il faut {count(proposed.pg_memory_mb)} Mio à chaque PostgreSQL, plus que "
             "sa part. Ajoutez de la mémoire, ou baissez PG_MAX_CONNECTIONS."
         )
-    for warning in (*tuning.oversized(proposed), *_short_of_sessions(cluster)):
+    for warning in (*tuning.oversized(proposed), *_connection_warnings(cluster)):
         console.print(plain(f"Attention : {warning}."))
     return sizing.variables(proposed, advice)
 
 
-def _short_of_sessions(cluster: Cluster) -> Iterator[str]:
-    """Yield when PG_MAX_CONNECTIONS is short: for today's clients, and for a pool by database."""
+def _connection_warnings(cluster: Cluster) -> Iterator[str]:
+    """Yield warnings if PG_MAX_CONNECTIONS is too low, now or with one pool per database."""
     from citadelle.model.network import pools
     from citadelle.observe import pooling
 
@@ -91,7 +91,7 @@ def _size(machine: Machine) -> sizing.Size:
     return sizing.Size(memory >> 10, processors, disk >> 10)
 
 
-def _told(size: sizing.Size) -> str:
+def _format_size(size: sizing.Size) -> str:
     return (
         f"{count(size.memory_mb)} Mio de mémoire, {quantity(size.processors, 'processeur')}, "
         f"{count(size.disk_mb >> 10)} Gio de disque"

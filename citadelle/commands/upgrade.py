@@ -1,4 +1,4 @@
-"""PostgreSQL's next major version: tried on a copy, in place, and back."""
+"""The `upgrade` task: rehearse, run, keep or roll back a major upgrade of PostgreSQL."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
-    """Say what is lost, and have the operator type it; an interrupted way back was confirmed."""
+    """Explain what is lost and ask for confirmation, unless a rollback is being resumed."""
     from citadelle.observe.operations import upgrade_state
     from citadelle.observe.operations.upgrade_state import Stage
 
@@ -28,14 +28,14 @@ def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
     since = duration((datetime.now(UTC) - change.moment).total_seconds())
     if back:
         sentence = f"revenir à {change.before}"
-        said = (
+        warning = (
             f"Les données reviennent à PostgreSQL {change.before}, telles qu'elles étaient il y a "
             f"{since}. Tout ce qui a été écrit depuis est perdu."
         )
     else:
         sentence = f"garder {change.to}"
-        said = f"Plus de retour possible à PostgreSQL {change.before}, quitté il y a {since}."
-    console.print(said)
+        warning = f"Plus de retour possible à PostgreSQL {change.before}, quitté il y a {since}."
+    console.print(warning)
     if not yes:
         confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
 

@@ -1,4 +1,4 @@
-"""The help, in French: commands by job, and one command's options."""
+"""Print the help in French: the commands by topic, and the options of one command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from rich.table import Table
 from citadelle.base.progress import console
 from citadelle.base.workspace import ROOT
 
-# A task of the root, or a whole group of tasks.py; tests/unit/commands/test_usage.py wants all.
+# Each word is a top-level task or a group of tasks.py; test_usage.py checks that none is missing.
 JOBS = {
     "Installer et démarrer": "env certs machines flows tune build up start down destroy",
     "Surveiller": "status top doctor logs trace pgbadger watch",
@@ -36,14 +36,14 @@ OPTIONS = {
 
 
 def by_job(tasks: Collection) -> dict[str, list[str]]:
-    """Return the tasks of each job; those that `JOBS` forgets are under `OTHERS`."""
+    """Group the tasks by topic; those missing from `TOPICS` go under `OTHERS`."""
     names = list(tasks.task_names)
     found = {
-        job: [name for head in heads.split() for name in names if name.partition(".")[0] == head]
-        for job, heads in JOBS.items()
+        topic: [name for head in heads.split() for name in names if name.partition(".")[0] == head]
+        for topic, heads in JOBS.items()
     }
     found[OTHERS] = [name for name in names if not any(name in one for one in found.values())]
-    return {job: listed for job, listed in found.items() if listed}
+    return {topic: listed for topic, listed in found.items() if listed}
 
 
 def overview(binary: str, tasks: Collection) -> None:
@@ -56,16 +56,16 @@ def overview(binary: str, tasks: Collection) -> None:
 
 
 def commands(tasks: Collection, group: str = "") -> None:
-    """Print the commands by job, each under its shortest name; only one group's if it is named."""
+    """Print the commands by topic under their shortest names, only those of ``group`` if given."""
     aliases = tasks.task_names
     width = max(map(len, aliases))
-    for job, names in by_job(tasks).items():
+    for topic, names in by_job(tasks).items():
         rows = {
             min([name, *aliases[name]], key=len): _text(tasks, name).partition("\n")[0]
             for name in names
             if not group or name.startswith(f"{group}.")
         }
-        _section(job, rows, width)
+        _section(topic, rows, width)
 
 
 def command(binary: str, tasks: Collection, name: str, context: ParserContext) -> None:

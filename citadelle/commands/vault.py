@@ -1,4 +1,4 @@
-"""The vault: what nothing can recreate, taken out of this machine and brought into another."""
+"""The `vault.*` tasks, which export and import the files that cannot be recreated."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def vault_import(_c: Context, file: str) -> None:
 
     with operator(), alone("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
-        # Files of another version may need `invoke certs` before they can be read.
+        # Files from another version may be unreadable until `invoke certs` has run.
         with suppress(CitadelleError):
             if written:
                 applied.adopt(current_cluster())
@@ -56,7 +56,7 @@ def vault_import(_c: Context, file: str) -> None:
 
 
 def _passphrase(*, new: bool = False) -> str:
-    """Ask for it, by hand twice when it is new."""
+    """Ask for the passphrase; a new one is asked twice on a terminal."""
     given = hidden("Phrase de passe : ")
     if new and sys.stdin.isatty() and hidden("Encore une fois : ") != given:
         raise CitadelleError("Les deux phrases diffèrent : rien n'a été écrit.")

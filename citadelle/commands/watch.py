@@ -1,4 +1,4 @@
-"""The supervision's own commands: who is told of an alert, and a house's own tools."""
+"""The `watch.*` tasks: send a test alert, silence an alert, export checks for Nagios."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ def watch_try(_c: Context) -> None:
         cluster = current_cluster()
         with Steps().step("Alerte d'essai"):
             found = alerts.trial(cluster)
-        for way, taken in found.items():
+        for receiver, delivered in found.items():
             refused = "refusé (« invoke logs --node watch1-alerts »)"
-            console.print(f"{way} : {'parti' if taken else refused}")
+            console.print(f"{receiver} : {'parti' if delivered else refused}")
         if not all(found.values()):
             raise Exit("", code=1)
 

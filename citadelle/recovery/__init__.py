@@ -1,0 +1,1 @@
+"""Ordered procedures: disaster recovery, repairs, restores and major upgrades."""

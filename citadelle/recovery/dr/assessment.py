@@ -1,4 +1,4 @@
-"""Looking at both sites without changing anything: who answers, what the remote has."""
+"""Assess both sites, read-only: which nodes answer, and how much WAL the remote replica has."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from citadelle.recovery.dr.data_loss import Bound, Received, bound
 from citadelle.recovery.dr.quorum import Past
 
 CONNECT_SECONDS = 2.0
-# One row: positions as bytes since 0/0, times as seconds since 1970; empty where NULL.
+# Returns one row: LSNs in bytes and a Unix time. A NULL comes back as an empty field.
 POSITIONS = """
 SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() - '0/0', pg_last_wal_replay_lsn() - '0/0',
     extract(epoch FROM pg_last_xact_replay_timestamp())"""
@@ -32,10 +32,10 @@ SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() - '0/0', pg_last_wal_repla
 
 @dataclass(frozen=True)
 class LostNode:
-    """One node of the lost site, by the engine and by the network.
+    """The state of one node of the lost site, according to the engine and to a network probe.
 
-    ``containers`` are the engine's words for those that run; ``answer`` is what the network
-    says, in French, empty when it says nothing. ``living``: it may take writes or make a quorum.
+    ``containers`` maps each container to its state. ``answer`` describes the reply in French, and
+    is empty without one. ``living`` means that the node may accept writes or form a quorum.
     """
 
     name: str
@@ -46,7 +46,7 @@ class LostNode:
 
 @dataclass(frozen=True)
 class Remote:
-    """The node to promote; ``problem`` says why it cannot tell what it has, in French."""
+    """The node to promote; ``problem`` says in French why its WAL position is unknown."""
 
     node: str
     role: str
@@ -57,34 +57,34 @@ class Remote:
 
 @dataclass(frozen=True)
 class Assessment:
-    """Both sites at one moment."""
+    """The state of both sites at one moment."""
 
     at: datetime
     lost: tuple[LostNode, ...]
     remote: Remote
-    quorum: tuple[str, ...]  # etcd members that see a leader, wherever they are
+    quorum: tuple[str, ...]  # the etcd members that see a leader, at either site
     past: Past | None
     past_problem: str
-    stopped: datetime | None  # when the engine saw the last PostgreSQL of the lost site end
-    unpromoted: str = ""  # why Patroni promotes nobody although etcd has its quorum
+    stopped: datetime | None  # when the lost site's last PostgreSQL container stopped
+    unpromoted: str = ""  # why Patroni promotes no node although etcd has a quorum
 
     @property
     def bound(self) -> Bound:
-        """What may be lost."""
+        """The bounds of the possible data loss."""
         optime = self.past.optime if self.past else None
         ended = self.stopped is not None
         return bound(self.remote.received, optime, self.stopped or self.at, ended=ended)
 
 
 def look(cluster: Cluster, node: str) -> Assessment:
-    """Ask every node of the preferred site, and the remote; nothing is changed.
+    """Probe every node of the preferred site and the candidate, without changing anything.
 
-    A rehearsal of the quorum on a copy is part of it, unless etcd has one.
+    If etcd has no quorum, also rehearse its recreation on a copy of the remaining member's data.
     """
     members = [member.name for member in Etcd(cluster).members() if member.healthy]
-    past, problem = (None, "") if members else _past(cluster)
+    past, problem = (None, "") if members else _rehearse_quorum(cluster)
     keys = dcs.Keys()
-    # A member still says that it is healthy just after the loss of its quorum.
+    # A member still reports itself healthy just after the quorum is lost.
     with suppress(CitadelleError):
         keys = dcs.read(cluster) if members else keys
     return Assessment(
@@ -100,62 +100,62 @@ def look(cluster: Cluster, node: str) -> Assessment:
 
 
 def lost(topology: Topology, nodes: Iterable[str] = ()) -> tuple[str, ...]:
-    """Return the nodes (of all, or of these) that the loss of the preferred datacentre takes."""
+    """Return the nodes of the preferred datacentre, among ``nodes`` if they are given."""
     return tuple(node for node in nodes or topology.nodes if not topology.is_remote(node))
 
 
 def witnesses(topology: Topology) -> tuple[str, ...]:
-    """Return the etcd members out of the preferred datacentre."""
+    """Return the etcd members outside the preferred datacentre."""
     return tuple(node for node in topology.etcd if topology.is_remote(node))
 
 
 def lost_nodes(cluster: Cluster) -> tuple[LostNode, ...]:
-    """Return every node of the preferred datacentre as it is now."""
+    """Return the current state of every node of the preferred datacentre."""
     states = containers.health(cluster)
     nodes = lost(cluster.topology)
     with ThreadPoolExecutor(len(nodes)) as pool:
         answers = list(pool.map(lambda node: answer(cluster, node), nodes))
     return tuple(
-        LostNode(node, {c: states[c] for c in cluster.topology.services(node)}, *said)
-        for node, said in zip(nodes, answers, strict=True)
+        LostNode(node, {c: states[c] for c in cluster.topology.services(node)}, *reply)
+        for node, reply in zip(nodes, answers, strict=True)
     )
 
 
 def answer(cluster: Cluster, node: str) -> tuple[str, bool]:
-    """Return what the network says of one node, and whether it lives."""
+    """Probe a node; return its reply in French, and whether it may write or form a quorum."""
     if node in cluster.etcd:
         healthy = Etcd(cluster).member(node).healthy
         return ("a la majorité d'etcd", True) if healthy else ("", False)
-    return _postgres(cluster, node) if node in cluster.pg else ("", False)
+    return _probe_postgres(cluster, node) if node in cluster.pg else ("", False)
 
 
-def _postgres(cluster: Cluster, node: str) -> tuple[str, bool]:
+def _probe_postgres(cluster: Cluster, node: str) -> tuple[str, bool]:
     try:
         row = Patroni(cluster).request(node, "GET", "/patroni").json()
         role, state = str(row.get("role", "?")), str(row.get("state", "?"))
     except (httpx.HTTPError, ValueError):
-        # Patroni may be dead and PostgreSQL alive: then nothing tells that it takes no writes.
-        is_open = _open(cluster.topology, node)
+        # PostgreSQL may outlive Patroni, and nothing then proves that it refuses writes.
+        is_open = _is_listening(cluster.topology, node)
         return ("PostgreSQL écoute, sans Patroni", True) if is_open else ("", False)
-    said = f"Patroni répond : {words.role(role)}, {words.state(state)}"
-    return said, role in ("primary", "master")
+    reply = f"Patroni répond : {words.role(role)}, {words.state(state)}"
+    return reply, role in ("primary", "master")
 
 
-def _open(topology: Topology, node: str) -> bool:
-    place, port = topology.inside(node, "pg"), topology.settings.pg_port
+def _is_listening(topology: Topology, node: str) -> bool:
+    address, port = topology.inside(node, "pg"), topology.settings.pg_port
     try:
-        if place.machine.ssh:
-            way = f"exec 3<>/dev/tcp/{place}/{port}"
-            ssh.run(place.machine, f"timeout {CONNECT_SECONDS} bash -c '{way}'")
+        if address.machine.ssh:
+            redirection = f"exec 3<>/dev/tcp/{address}/{port}"
+            ssh.run(address.machine, f"timeout {CONNECT_SECONDS} bash -c '{redirection}'")
         else:
-            socket.create_connection((place, port), CONNECT_SECONDS).close()
+            socket.create_connection((address, port), CONNECT_SECONDS).close()
     except (OSError, CitadelleError):
         return False
     return True
 
 
 def remote(cluster: Cluster, node: str) -> Remote:
-    """Return what one node says of itself, by its local socket and by Patroni."""
+    """Ask a running node for its role and WAL positions, through Patroni and its local socket."""
     nothing = Received(None, None, None)
     try:
         row = Patroni(cluster).request(node, "GET", "/patroni").json()
@@ -169,7 +169,7 @@ def remote(cluster: Cluster, node: str) -> Remote:
 
 
 def running_or_stopped(cluster: Cluster, node: str) -> Remote:
-    """Return what a node says of itself; failing that, what its files hold."""
+    """Return a node's WAL positions, read from its data files if it does not answer."""
     if not (found := remote(cluster, node)).problem:
         return found
     try:
@@ -179,10 +179,10 @@ def running_or_stopped(cluster: Cluster, node: str) -> Remote:
 
 
 def received(position: str, replayed: str, commit: str) -> Received:
-    """Return the row of POSITIONS as values; what PostgreSQL does not know is None.
+    """Parse the values of POSITIONS; a NULL becomes None.
 
-    A replica that restarted without its primary has received nothing since, but has all that it
-    replayed.
+    A replica that restarted without its primary reports no received position, so the replayed
+    position also counts as received.
     """
     first, second = (int(text) if text else None for text in (position, replayed))
     known = [value for value in (first, second) if value is not None]
@@ -190,7 +190,7 @@ def received(position: str, replayed: str, commit: str) -> Received:
     return Received(max(known, default=None), second, moment)
 
 
-def _past(cluster: Cluster) -> tuple[Past | None, str]:
+def _rehearse_quorum(cluster: Cluster) -> tuple[Past | None, str]:
     last = witnesses(cluster.topology)
     if len(last) != 1:
         return None, ""
@@ -201,7 +201,7 @@ def _past(cluster: Cluster) -> tuple[Past | None, str]:
 
 
 def stopped(topology: Topology, nodes: Iterable[str]) -> datetime | None:
-    """Return when the engine saw the last of these containers end; None if one did not."""
+    """Return when the last of these containers stopped; None if one runs or is unreachable."""
     ends = []
     for node in nodes:
         try:
@@ -210,6 +210,6 @@ def stopped(topology: Topology, nodes: Iterable[str]) -> datetime | None:
             return None
         if state.running:
             return None
-        # To the second, upwards: an upper bound.
+        # Round up to the second, so that the result is an upper bound.
         ends.append(state.finished.replace(microsecond=0) + timedelta(seconds=1))
     return max(ends, default=None)

@@ -1,4 +1,10 @@
-"""Before a forced promotion: replay the archived WAL of the cluster's branch."""
+"""Prepare a standby for a forced promotion: find the end of its WAL, and replay the archive.
+
+Two kinds of standby cannot be queried. One is stopped, because Patroni does not start PostgreSQL
+without etcd; its data files are read instead. The other has replayed all its WAL and still refuses
+connections, so Patroni would never promote it: it restarted during a transaction with many
+savepoints, whose end the lost primary will never send.
+"""
 
 from __future__ import annotations
 
@@ -13,45 +19,47 @@ from citadelle.clients import dcs, engine
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.dr import closed_replica
 
-# Read by docker/monitor/fetch-wal.
+# docker/monitor/fetch-wal reads the first file, and writes the second when it fails.
 FETCH, FAILED = "/run/patroni/fetch-wal-once", "fetch-wal-failed"
-# Longer than wal_retrieve_retry_interval: by then PostgreSQL has asked for its next segment.
+# This exceeds wal_retrieve_retry_interval, so PostgreSQL has asked for its next segment by then.
 FETCH_SECONDS = 10
 SEGMENT_BYTES = 16 * 2**20
 
 
 def replay(cluster: Cluster, node: str) -> bool:
-    """Have a standby replay all that the repository holds; False when that does not answer."""
+    """Make a standby replay all the archived WAL; False if the repository does not answer."""
     container, reached = cluster.topology.container(node), set[Position]()
     position = closed_replica.position(cluster, node)
-    known = timelines.observe(cluster.topology)
-    if not (timeline := _timeline(cluster, position, known)):
+    archived = timelines.observe(cluster.topology)
+    if not (timeline := _target_timeline(cluster, position, archived)):
         return False
-    order = f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
+    script = f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
     lease_end = time.monotonic() + 2 * cluster.settings.patroni_ttl
     try:
-        while position not in reached and not (known and position.lsn >= known.lsn):
-            # While it still calls its lost primary, it may not turn to the archive.
+        while position not in reached and not (archived and position.lsn >= archived.lsn):
+            # While the standby still tries to reach its lost primary, it may not read the archive.
             if dcs.read(cluster).texts.get("leader", node) == node or time.monotonic() > lease_end:
                 reached.add(position)
-            engine.execute(container, "sh", "-c", order)
-            time.sleep(FETCH_SECONDS)  # PostgreSQL asks for the archive at its own pace
+            engine.execute(container, "sh", "-c", script)
+            time.sleep(FETCH_SECONDS)  # PostgreSQL polls the archive at its own pace
             position = closed_replica.position(cluster, node)
             if FAILED in engine.execute(container, "ls", "/run/patroni").split():
                 return False
     finally:
         engine.execute(container, "rm", "-f", FETCH)
-    if known and position.lsn and (left := known.lsn - position.lsn) > SEGMENT_BYTES:
+    if archived and position.lsn and (left := archived.lsn - position.lsn) > SEGMENT_BYTES:
         console.print(f"[yellow]⚠[/] {size(left)} de WAL archivé n'ont pas pu être rejoués.")
     return True
 
 
-def _timeline(cluster: Cluster, position: Position, known: timelines.Timelines | None) -> int:
-    """Return the last timeline to read; 0 when nobody can tell."""
-    if known and not known.rivals:
-        leads_there = position.lsn <= known.ends.get(position.timeline, -1)
-        return known.current if leads_there else position.timeline
+def _target_timeline(
+    cluster: Cluster, position: Position, archived: timelines.Timelines | None
+) -> int:
+    """Return the last timeline to replay, or 0 if it cannot be determined."""
+    if archived and not archived.rivals:
+        leads_there = position.lsn <= archived.ends.get(position.timeline, -1)
+        return archived.current if leads_there else position.timeline
     keys = dcs.read(cluster)
     ended = [int(row[0]) for row in json.loads(keys.texts.get("history") or "[]")]
-    # Patroni does not note which number came after the last that ended.
+    # Patroni's history does not record which timeline followed the last one that ended.
     return 0 if position.timeline in ended else position.timeline

@@ -1,6 +1,7 @@
-"""A replica that has replayed all it has and opens no session: Patroni would never promote it.
+"""Handle a replica that has replayed all its WAL but refuses connections.
 
-It restarted during a transaction of many savepoints, whose end its lost primary will never send.
+Patroni would never promote it. It restarted during a transaction with many savepoints, whose end
+the lost primary will never send.
 """
 
 from __future__ import annotations
@@ -18,19 +19,19 @@ from citadelle.model.cluster import Cluster
 from citadelle.recovery.dr import stopped_replica
 
 ADVICE = "Voir « invoke logs » ; personne n'a été promu."
-# At one segment for so long, replay has ended.
+# Replay is considered finished when it stays on one segment for this long.
 STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
-# Read by docker/overrides/promotion.py.
+# docker/overrides/promotion.py reads this file.
 CLOSED = "/run/patroni/promote-closed"
 
 
 def is_closed(cluster: Cluster, node: str) -> bool:
-    """Tell whether its PostgreSQL replays, and accepts no connection yet."""
-    return "not yet accepting" in _refusal(cluster, node)
+    """Tell whether the node's PostgreSQL is in recovery and does not accept connections yet."""
+    return "not yet accepting" in _connection_error(cluster, node)
 
 
-def _refusal(cluster: Cluster, node: str) -> str:
+def _connection_error(cluster: Cluster, node: str) -> str:
     try:
         postgres.run_sql(cluster.topology, node, "SELECT", seconds=ANSWER_SECONDS)
     except CitadelleError as error:
@@ -39,11 +40,11 @@ def _refusal(cluster: Cluster, node: str) -> str:
 
 
 def position(cluster: Cluster, node: str) -> Position:
-    """Return where a replica ends, open or not, once it has replayed all that it has."""
+    """Wait until a replica has replayed all its WAL, then return its position."""
     first_seen: dict[str, float] = {}
 
     def replaying() -> str | None:
-        if not _refusal(cluster, node):
+        if not _connection_error(cluster, node):
             return None
         if not (
             found := SEGMENT.search(engine.containers.processes(cluster.topology.container(node)))
@@ -55,16 +56,16 @@ def position(cluster: Cluster, node: str) -> Position:
     wait_advancing(replaying, "Rejeu du WAL", STALLED_SECONDS, ADVICE)
     if not is_closed(cluster, node):
         return election.positions(cluster, [node], ADVICE)[node]
-    timeline, has = stopped_replica.read(cluster, node)
-    return Position(timeline, has.received or 0)
+    timeline, progress = stopped_replica.read(cluster, node)
+    return Position(timeline, progress.received or 0)
 
 
 def promote(cluster: Cluster, node: str) -> None:
-    """If it is closed, have its Patroni promote it once the lock is free.
+    """If the node refuses connections, make Patroni promote it once the leader lock is free.
 
-    Not by pg_ctl: Patroni demotes a server that opens as a primary in the middle of its cycle.
+    pg_ctl is not used: Patroni demotes a server that becomes primary in the middle of its cycle.
     """
     if is_closed(cluster, node):
-        # Patroni's API refuses this order for a candidate that reports no position.
+        # Patroni's API refuses to fail over to a candidate that reports no position.
         dcs.put(cluster, "failover", json.dumps({"member": node}))
         engine.execute(cluster.topology.container(node), "touch", CLOSED)

@@ -1,9 +1,9 @@
-"""What may be lost when the remote site is promoted: bounded by what is known, never guessed.
+"""Compute the bounds of the data loss when a replica is promoted by force.
 
-The remote replays commits in the primary's order, each with its time. Whatever it lacks was
-committed after the last one that it replayed, and before the lost site stopped: that bounds the
-seconds. In bytes, only a lower bound is known: what the primary had written when Patroni last
-noted its position, minus what arrived; what it wrote afterwards nobody can tell from here.
+The replica replays commits in the primary's order, each with its timestamp. Anything it lacks was
+committed after its last replayed commit and before the lost site stopped, which gives an upper
+bound in seconds. In bytes there is only a lower bound: the primary's last position recorded by
+Patroni, minus what the replica received. What the primary wrote after that is unknown.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ UNKNOWN = "inconnue"
 
 @dataclass(frozen=True)
 class Received:
-    """What the remote PostgreSQL has; WAL positions in bytes, times in UTC; None: not known."""
+    """A replica's WAL positions in bytes and its last commit time in UTC; None means unknown."""
 
     received: int | None
     replayed: int | None
@@ -28,9 +28,9 @@ class Received:
 
 @dataclass(frozen=True)
 class Bound:
-    """``missing_bytes``: known to be missing, at least. ``seconds``: between which moments.
+    """The possible loss: at least ``missing_bytes``, and the writes from ``since`` to ``until``.
 
-    Not ``ended``: nobody saw the lost site stop, so it may write on after ``until``.
+    If ``ended`` is false, the lost site was not seen to stop and may still write after ``until``.
     """
 
     missing_bytes: int | None
@@ -45,7 +45,7 @@ class Bound:
 
     @property
     def known(self) -> bool:
-        """Both are known, and will not grow."""
+        """Whether both bounds are known and can no longer grow."""
         return self.ended and self.missing_bytes is not None and self.seconds is not None
 
     def __str__(self) -> str:
@@ -61,7 +61,7 @@ class Bound:
 
 
 def bound(remote: Received, optime: int | None, until: datetime, *, ended: bool = True) -> Bound:
-    """Return the bound; ``optime`` is the primary's last position that Patroni noted (bytes)."""
+    """Compute the bounds; ``optime`` is the primary's last LSN recorded by Patroni, in bytes."""
     missing = None
     if optime is not None and remote.received is not None:
         missing = max(0, optime - remote.received)
@@ -69,7 +69,7 @@ def bound(remote: Received, optime: int | None, until: datetime, *, ended: bool 
 
 
 def size(missing: int | None) -> str:
-    """Return the missing bytes in French; 0 is not « nothing is lost »."""
+    """Describe the missing bytes in French; zero does not mean that nothing is lost."""
     if missing is None:
         return f"octets : {UNKNOWN}"
     if missing == 0:
@@ -78,5 +78,5 @@ def size(missing: int | None) -> str:
 
 
 def clock(moment: datetime) -> str:
-    """Return a moment as the operator reads it."""
+    """Format a time in UTC for the operator."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -1,8 +1,8 @@
-"""The lost site comes back: behind the remote, then in front again, with nobody noticing.
+"""Fail back: rejoin the lost site as replicas, then switch over to it.
 
-Its etcd members were forgotten by the quorum and come back one by one, wiped, without a vote
-until they have caught up. Its PostgreSQL nodes come back as replicas: Patroni rewinds them; what
-they alone had written goes. Then a planned switchover, like any other.
+Its etcd members were removed from the quorum, so they are wiped and rejoin one by one as learners.
+Patroni rewinds its PostgreSQL nodes, which discards the writes that were never replicated. An
+ordinary planned switchover follows.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, fence, quorum
 
-# A crash recovery, then streaming; what a rewind or a copy takes comes on top.
+# This covers crash recovery and the start of streaming; a rewind or a copy extends the wait.
 STREAM_SECONDS = 180
 SYNCHRONOUS_SECONDS = 60
-# A switchover that has no time to end leaves everything as it was.
+# A switchover that times out changes nothing, so it can be retried.
 ATTEMPTS = 3
-# Patroni reads etcd, then answers: seconds on a busy machine.
+# Patroni reads etcd before it answers, which takes seconds on a busy machine.
 ORDER_SECONDS = 25.0
 
 Ask = Callable[[str], str]
@@ -44,7 +44,7 @@ Ask = Callable[[str], str]
 
 @dataclass(frozen=True)
 class Failback:
-    """What was done; seconds by step. ``switchover`` is None when there was nothing to hand."""
+    """The result, with seconds per step; ``switchover`` is None if none was needed."""
 
     durations: tuple[tuple[str, float], ...]
     seconds: float
@@ -52,19 +52,19 @@ class Failback:
     switchover: switchover.Switchover | None
 
 
-def sentence(known: Takeover) -> str:
-    """Return what must be typed: what only the lost site has goes for good."""
-    return f"réintégrer {known.lost}, ses écritures non répliquées sont abandonnées"
+def sentence(takeover: Takeover) -> str:
+    """Return the confirmation phrase, which says that unreplicated writes are discarded."""
+    return f"réintégrer {takeover.lost}, ses écritures non répliquées sont abandonnées"
 
 
 def under_way(home: Home) -> Takeover:
-    """Return the takeover to end; CitadelleError when there is none."""
-    if (known := dr_state.load(home)) is None:
+    """Return the takeover in progress; raise CitadelleError if there is none."""
+    if (takeover := dr_state.load(home)) is None:
         raise CitadelleError("Aucune promotion de secours en cours : rien à réintégrer.")
-    return known
+    return takeover
 
 
-def run(  # what was asked, by whom it is confirmed
+def run(
     cluster: Cluster,
     steps: Steps,
     ask: Ask,
@@ -72,39 +72,45 @@ def run(  # what was asked, by whom it is confirmed
     rebuild: bool = False,
     before: Callable[[], None] = lambda: None,
 ) -> Failback:
-    """Bring the lost site back and hand the leadership over to it.
+    """Rejoin the lost site and switch over to it.
 
-    ``rebuild`` copies a node anew, its data deleted, where Patroni cannot rewind it. ``before`` is
-    called before the switchover.
+    With ``rebuild``, a node that Patroni cannot rewind is wiped and copied again. ``before`` is
+    called just before the switchover.
 
     Raises:
-        CitadelleError: with nothing changed when it is not confirmed or the remote does not
-            serve; otherwise naming the step that failed: run again, it goes on from there.
+        CitadelleError: before any change, if the operator does not confirm or the remote site has
+            no primary. Later errors name the failed step, and running again resumes from it.
     """
-    start, known = time.monotonic(), under_way(cluster.home)
-    _require_back(cluster)
-    recreated = known.recreated or quorum.alone(cluster, assessment.witnesses(cluster.topology)[0])
+    start, takeover = time.monotonic(), under_way(cluster.home)
+    _require_reachable(cluster)
+    recreated = takeover.recreated or quorum.alone(
+        cluster, assessment.witnesses(cluster.topology)[0]
+    )
     if recreated:
-        _require_primary(cluster, known)
-    if ask(sentence(known)).strip() != sentence(known):
-        raise CitadelleError(f"Phrase « {sentence(known)} » non confirmée : rien n'a été changé.")
+        _require_primary(cluster, takeover)
+    if ask(sentence(takeover)).strip() != sentence(takeover):
+        raise CitadelleError(
+            f"Phrase « {sentence(takeover)} » non confirmée : rien n'a été changé."
+        )
     rebuilt: tuple[str, ...] = ()
     if recreated:
-        _rejoin(cluster, steps, known)
+        _rejoin_etcd(cluster, steps, takeover)
     else:
-        # Given up before anything that cannot be undone: the old quorum is whole.
-        with steps.step(f"etcd de {known.lost} : redémarrage"):
+        # The takeover stopped before any irreversible step, so the old quorum is intact.
+        with steps.step(f"etcd de {takeover.lost} : redémarrage"):
             fence.lift(
-                cluster.topology, known.policies, *assessment.lost(cluster.topology, cluster.etcd)
+                cluster.topology,
+                takeover.policies,
+                *assessment.lost(cluster.topology, cluster.etcd),
             )
-    with steps.step(f"Nœuds de {known.lost} : démarrage"):
+    with steps.step(f"Nœuds de {takeover.lost} : démarrage"):
         fence.lift(
             cluster.topology,
-            known.policies,
+            takeover.policies,
             *assessment.lost(cluster.topology, (*cluster.pg, *cluster.haproxy, *cluster.pgbouncer)),
         )
     if recreated:
-        rebuilt = _replicate(cluster, steps, known, rebuild=rebuild)
+        rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
         readiness.wait_settled(cluster)
         bootstrap.resume_strict(cluster)
@@ -115,25 +121,25 @@ def run(  # what was asked, by whom it is confirmed
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
 
 
-def _returning(topology: Topology) -> tuple[str, ...]:
+def _returning_nodes(topology: Topology) -> tuple[str, ...]:
     """Return the lost site's nodes that a failback starts."""
     needed = (*topology.etcd, *topology.pg, *topology.haproxy, *topology.pgbouncer)
     return assessment.lost(topology, needed)
 
 
 def _require_healthy(cluster: Cluster, steps: Steps) -> None:
-    """Wait for all their containers; last, so that an exporter never delays the switchover."""
+    """Wait for the returning containers; done last so that no exporter delays the switchover."""
     topology = cluster.topology
-    names = [name for node in _returning(topology) for name in topology.services(node)]
+    names = [name for node in _returning_nodes(topology) for name in topology.services(node)]
     if late := restart_stopped.unhealthy(cluster, names, steps):
         raise CitadelleError("\n".join(["Le centre préféré a repris le primaire.", *late]))
 
 
-def _require_back(cluster: Cluster) -> None:
-    """Raise CitadelleError unless every lost node can come back: half a quorum is none."""
+def _require_reachable(cluster: Cluster) -> None:
+    """Raise CitadelleError unless every lost node can return; a partial return breaks quorum."""
     seen, topology = containers.health(cluster), cluster.topology
     gone = (containers.UNKNOWN, "absent")
-    nodes = _returning(topology)
+    nodes = _returning_nodes(topology)
     if away := [node for node in nodes if seen[topology.services(node)[0]] in gone]:
         raise CitadelleError(
             f"{', '.join(away)} : machine muette ou vide, rien n'a été changé. Rallumez-la et "
@@ -151,36 +157,36 @@ def _require_back(cluster: Cluster) -> None:
                 )
 
 
-def _require_primary(cluster: Cluster, known: Takeover) -> None:
-    """Raise CitadelleError unless somebody serves on the recreated quorum."""
+def _require_primary(cluster: Cluster, takeover: Takeover) -> None:
+    """Raise CitadelleError unless a primary runs on the recreated quorum."""
     if Patroni(cluster).leader() is None:
         raise CitadelleError(
-            f"Aucun primaire : « invoke dr.promote --node {known.node} » d'abord, qui reprend."
+            f"Aucun primaire : « invoke dr.promote --node {takeover.node} » d'abord, qui reprend."
         )
 
 
-def _rejoin(cluster: Cluster, steps: Steps, known: Takeover) -> None:
-    """Bring the lost members back, one by one; one that votes already is left alone."""
+def _rejoin_etcd(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
+    """Rejoin the lost etcd members one by one; a member that already votes is not wiped."""
     for node in assessment.lost(cluster.topology, cluster.etcd):
         with steps.step(f"{node} : effacé, de retour dans le quorum"):
-            # Anew: a member that joined from a snapshot knows no earlier token.
+            # Log in again: a member that joined from a snapshot does not know earlier tokens.
             client = etcd_member.root(cluster, assessment.witnesses(cluster.topology))
-            fence.allow(cluster.topology, known.policies, node)
+            fence.allow(cluster.topology, takeover.policies, node)
             if not _votes(cluster.topology, client, node):
                 etcd_member.replace(cluster, node, client)
-            fence.lift(cluster.topology, known.policies, node)
+            fence.lift(cluster.topology, takeover.policies, node)
             _await_member(client, node)
 
 
 def _votes(topology: Topology, client: Etcd, node: str) -> bool:
-    """Tell whether the member is one of the quorum's, with a vote: silent, it is waited for."""
+    """Tell whether the node is listed as a voting member, even if it does not answer yet."""
     own = etcd_member.peer_url(topology, node)
     listed = [m for m in etcd_member.members(client) if m["peerURLs"] == [own]]
     return bool(listed) and not listed[0].get("isLearner")
 
 
 def _await_member(client: Etcd, node: str) -> None:
-    """Wait until a member serves: the next one may only be wiped once this one counts."""
+    """Wait until a member is healthy; only then may the next one be wiped."""
     wait_until(
         lambda: None if client.member(node).healthy else "muet",
         node,
@@ -189,13 +195,13 @@ def _await_member(client: Etcd, node: str) -> None:
     )
 
 
-def _replicate(
-    cluster: Cluster, steps: Steps, known: Takeover, *, rebuild: bool
+def _rejoin_postgres(
+    cluster: Cluster, steps: Steps, takeover: Takeover, *, rebuild: bool
 ) -> tuple[str, ...]:
-    """Wait until the lost site's nodes stream; return those that had to be copied anew."""
+    """Wait until the lost site's nodes stream; return those that had to be copied again."""
     nodes = assessment.lost(cluster.topology, cluster.pg)
     with steps.step(f"{', '.join(nodes)} : pg_rewind, réplication"):
-        late = _late(cluster, nodes, STREAM_SECONDS)
+        late = _wait_streaming(cluster, nodes, STREAM_SECONDS)
         if late and not rebuild:
             raise CitadelleError(
                 f"{', '.join(late)} ne réplique pas après {STREAM_SECONDS} s : Patroni n'a pas pu "
@@ -203,32 +209,32 @@ def _replicate(
                 "--rebuild » efface ses données et les recopie du primaire."
             )
     for node in late:
-        if not _unstreamed(cluster, (node,)):
+        if not _not_streaming(cluster, (node,)):
             continue
-        with steps.step(f"{node} : recopie complète depuis {known.node}"):
+        with steps.step(f"{node} : recopie complète depuis {takeover.node}"):
             _reinitialize(cluster, node)
-            if _late(cluster, (node,), STREAM_SECONDS):
+            if _wait_streaming(cluster, (node,), STREAM_SECONDS):
                 raise CitadelleError(f"{node} : recopie échouée (« invoke logs --node {node} »).")
     return tuple(late)
 
 
-def _late(cluster: Cluster, nodes: tuple[str, ...], seconds: float) -> list[str]:
-    """Return those that do not stream in time, none of them if all do."""
+def _wait_streaming(cluster: Cluster, nodes: tuple[str, ...], seconds: float) -> list[str]:
+    """Wait for the nodes to stream, and return those that still do not after the timeout."""
 
     def missing() -> str | None:
-        return ", ".join(_unstreamed(cluster, nodes)) or None
+        return ", ".join(_not_streaming(cluster, nodes)) or None
 
     try:
         copying.wait(cluster, missing, "Réplication", seconds, "Voir « invoke logs ».")
     except CitadelleError:
         if Patroni(cluster).leader() is None:
             raise CitadelleError("Aucun primaire ne répond : voir « invoke status ».") from None
-        return _unstreamed(cluster, nodes)
+        return _not_streaming(cluster, nodes)
     return []
 
 
-def _unstreamed(cluster: Cluster, nodes: tuple[str, ...]) -> list[str]:
-    """Return those that neither lead nor stream now."""
+def _not_streaming(cluster: Cluster, nodes: tuple[str, ...]) -> list[str]:
+    """Return the nodes that are neither the leader nor streaming."""
     patroni = Patroni(cluster)
     streaming = {m.name for m in patroni.members() if m.state == "streaming"}
     leader = patroni.leader()
@@ -247,13 +253,13 @@ def _reinitialize(cluster: Cluster, node: str) -> None:
 
 
 def _hand_over(cluster: Cluster, steps: Steps) -> switchover.Switchover | None:
-    """Give the leadership back to the preferred site, unless it is there already.
+    """Switch over to the preferred site, unless the leader is already there.
 
-    A switchover gives up after seconds, so that clients do not wait longer: it is tried again,
-    unless Patroni has ended it meanwhile.
+    A switchover gives up after a few seconds to limit the clients' wait. It is then retried, unless
+    Patroni has completed it in the meantime.
     """
     for left in reversed(range(ATTEMPTS)):
-        wait_until(lambda: _led(cluster), "Primaire", SYNCHRONOUS_SECONDS)
+        wait_until(lambda: _leader_missing(cluster), "Primaire", SYNCHRONOUS_SECONDS)
         leader = Patroni(cluster).leader()
         if leader is not None and not cluster.topology.is_remote(leader):
             return None
@@ -267,7 +273,7 @@ def _hand_over(cluster: Cluster, steps: Steps) -> switchover.Switchover | None:
     return None
 
 
-def _led(cluster: Cluster) -> str | None:
+def _leader_missing(cluster: Cluster) -> str | None:
     return None if Patroni(cluster).leader() else "aucun en service"
 
 
@@ -285,7 +291,7 @@ def _await_standby(cluster: Cluster) -> None:
 
 
 def show(outcome: Failback) -> None:
-    """Print how long it took, and how long pooled clients waited for the switchover."""
+    """Print the total duration, and how long pooled clients waited for the switchover."""
     if outcome.rebuilt:
         console.print(f"Recopiés entièrement : {', '.join(outcome.rebuilt)}.")
     if outcome.switchover is not None:

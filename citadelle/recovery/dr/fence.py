@@ -1,8 +1,7 @@
-"""Making sure that the lost site writes nothing, as far as the engine reaches.
+"""Fence the lost site: stop the containers that the engine can reach, and disable their restart.
 
-Here one engine runs both sites, so it can stop the lost one's containers and forbid their
-restart. Between real sites this is the hypervisor's or a human's work; what holds without anybody
-is etcd itself, which turns its former members away (``quorum``).
+Machines out of reach must be stopped by the hypervisor or by a person. Without either, the
+remaining protection is etcd itself, which rejects its former members (see ``quorum``).
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ def policies(topology: Topology) -> dict[str, str]:
 
 
 def shut(topology: Topology, known: Iterable[str]) -> list[str]:
-    """Stop these containers and forbid their restart; return the nodes out of reach.
+    """Stop these containers and disable their restart; return the unreachable nodes.
 
     A machine that answered when the takeover began may be dead by now.
     """
@@ -53,39 +52,39 @@ def shut(topology: Topology, known: Iterable[str]) -> list[str]:
 
 
 def _stop(topology: Topology, names: Sequence[str]) -> None:
-    """Stop the containers of one machine for good."""
+    """Stop the containers of one machine and disable their restart."""
     if not names:
         return
     engine.containers.set_restart_policy("no", *names)
-    # Who writes first; thawed, a frozen one would go on for the time of a stop.
+    # Stop PostgreSQL first. A paused container is killed: unpaused, it would write while it stops.
     writers = {topology.container(node) for node in topology.pg}
     found = engine.containers.find(*(name for name in names if name in writers))
-    # Running or not: Podman may be about to restart one, under its former policy.
+    # Include the stopped ones: Podman may be about to restart one under its former policy.
     gentle = [one.name for one in found if one.status != "paused"]
     engine.containers.stop(*gentle, grace=bootstrap.STOP_SECONDS)
     engine.containers.kill(*(one.name for one in map(engine.containers.get, names) if one.running))
 
 
-def allow(topology: Topology, kept: dict[str, str], *nodes: str) -> None:
-    """Give the containers of some nodes their restart policy back."""
+def allow(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
+    """Restore the restart policies of these nodes' containers."""
     for name in (name for node in nodes for name in topology.services(node)):
-        policy = kept.get(name, "unless-stopped")
+        policy = saved.get(name, "unless-stopped")
         engine.containers.set_restart_policy(policy, topology.container(name))
 
 
-def lift(topology: Topology, kept: dict[str, str], *nodes: str) -> None:
-    """Give the containers of some nodes their restart policy back, and start them."""
-    allow(topology, kept, *nodes)
+def lift(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
+    """Restore the restart policies of these nodes' containers, and start them."""
+    allow(topology, saved, *nodes)
     for name in (name for node in nodes for name in topology.services(node)):
         engine.containers.start(topology.container(name))
 
 
 def _nodes(topology: Topology) -> tuple[str, ...]:
-    """Return the lost site's nodes: who writes, then who could let it, then the ways to it."""
+    """Return the lost site's nodes in stop order: PostgreSQL, etcd, HAProxy, then PgBouncer."""
     order = (*topology.pg, *topology.etcd, *topology.haproxy, *topology.pgbouncer)
     return assessment.lost(topology, order)
 
 
 def _containers(topology: Topology) -> list[str]:
-    """Return their containers in the order in which they stop: networks last."""
+    """Return the lost site's containers in stop order; each pause container ends its pod."""
     return [name for node in _nodes(topology) for name in reversed(topology.services(node))]

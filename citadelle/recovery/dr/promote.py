@@ -1,7 +1,7 @@
-"""The remote site takes over: looked at, confirmed, then step by step, each done once.
+"""Promote the remote site: assess both sites, get a confirmation, then run the takeover.
 
-Interrupted at any step, the same command goes on: every step asks the cluster first whether it is
-done. Before the two that cannot be undone, the lost site is looked at again.
+The same command resumes after an interruption, because each step first checks whether it is done.
+The lost site is probed again before the two irreversible steps: new quorum and promotion.
 """
 
 from __future__ import annotations
@@ -42,35 +42,35 @@ from citadelle.recovery.dr import (
 )
 from citadelle.recovery.dr.takeover_plan import PromotionPlan
 
-# The old primary's lease counts anew from the recreated quorum; then a probe and a promotion.
+# The old primary's lease restarts with the new quorum. This covers a probe and promotion after it.
 PAST_LEASE_SECONDS = 60
 # Patroni answers after 20 s at most (poll_failover_result in its api.py).
 ORDER_SECONDS = 25.0
-# Both checks of the load balancer, and a pooler that waits before it asks a server again.
+# This covers HAProxy's two health checks and PgBouncer's delay before it retries a server.
 ENTRANCES_SECONDS = 60
-# Left to the lost site, which may have changed its primary since the link was cut.
+# These timeline numbers are skipped: the lost site may have failed over since the link was cut.
 UNSEEN_TIMELINES = 10
 
-# Returns what the operator typed (or gave by an option), given the sentence.
+# Takes the confirmation phrase, and returns what the operator typed or passed as an option.
 Ask = Callable[[str], str]
 
 
 @dataclass(frozen=True)
 class Promotion:
-    """What was done; ``changed`` is False when everything was done already."""
+    """The result of a promotion; ``changed`` is False if it was already complete."""
 
     journal: Takeover
     changed: bool
 
 
 def prepare(cluster: Cluster, node: str) -> PromotionPlan:
-    """Return what would happen, having changed nothing; CitadelleError for an unfit node."""
+    """Return the promotion plan, read-only; raise CitadelleError if the node is not eligible."""
     takeover_plan.check_node(cluster.topology, node)
     engine.require()
     return takeover_plan.plan(cluster.topology, node, assessment.look(cluster, node))
 
 
-def run(  # what was asked, by whom it is confirmed
+def run(
     cluster: Cluster,
     steps: Steps,
     node: str,
@@ -78,43 +78,45 @@ def run(  # what was asked, by whom it is confirmed
     *,
     although_alive: bool = False,
 ) -> Promotion:
-    """Promote the node of the remote site.
+    """Promote a node of the remote site.
 
     Raises:
-        CitadelleError: with nothing changed when it is refused or not confirmed; otherwise
-            naming the step that failed: run again, it goes on from there.
+        CitadelleError: before any change, if the promotion is refused or not confirmed. Later
+            errors name the failed step, and running again resumes from it.
     """
-    known = dr_state.load(cluster.home)
-    if known is not None and known.node != node:
+    takeover = dr_state.load(cluster.home)
+    if takeover is not None and takeover.node != node:
         raise CitadelleError(
-            f"La promotion de {known.node} est en cours depuis {known.started} : pas {node}."
+            f"La promotion de {takeover.node} est en cours depuis {takeover.started} : pas {node}."
         )
-    if known is not None and known.finished and Patroni(cluster).leader() == node:
-        return Promotion(known, changed=False)
-    if known is None:
-        known = _confirmed(cluster, steps, node, ask, although_alive)
+    if takeover is not None and takeover.finished and Patroni(cluster).leader() == node:
+        return Promotion(takeover, changed=False)
+    if takeover is None:
+        takeover = _confirm_plan(cluster, steps, node, ask, although_alive)
     else:
         takeover_plan.check_node(cluster.topology, node)
         if not although_alive:
-            _still_lost(cluster, known)
-        if not known.recreated and (although_alive or _outlived(cluster.topology, known)):
-            again = _confirmed(cluster, steps, node, ask, although_alive)
-            known = replace(known, foreseen=again.foreseen, since=again.since, until=again.until)
-        console.print(f"Reprise de la promotion commencée à {known.started}.")
-    _takeover(cluster, steps, known)
-    return Promotion(known, changed=True)
+            _require_still_lost(cluster, takeover)
+        if not takeover.recreated and (although_alive or _outlived(cluster.topology, takeover)):
+            again = _confirm_plan(cluster, steps, node, ask, although_alive)
+            takeover = replace(
+                takeover, foreseen=again.foreseen, since=again.since, until=again.until
+            )
+        console.print(f"Reprise de la promotion commencée à {takeover.started}.")
+    _run_steps(cluster, steps, takeover)
+    return Promotion(takeover, changed=True)
 
 
-def _outlived(topology: Topology, known: Takeover) -> bool:
-    """Tell whether the lost site may have written since its loss was foreseen and confirmed."""
+def _outlived(topology: Topology, takeover: Takeover) -> bool:
+    """Tell whether the lost site may have written after the loss that the operator accepted."""
     end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
-    return end is None or known.until is None or end.timestamp() > known.until
+    return end is None or takeover.until is None or end.timestamp() > takeover.until
 
 
-def _confirmed(  # as run()
+def _confirm_plan(
     cluster: Cluster, steps: Steps, node: str, ask: Ask, although_alive: bool
 ) -> Takeover:
-    """Show the plan, refuse or have it confirmed; return a journal, not yet written."""
+    """Show the plan, then refuse it or get it confirmed; return the DR state, not yet saved."""
     takeover_plan.check_node(cluster.topology, node)
     with steps.step("Regarder les deux centres, sans rien changer"):
         found = prepare(cluster, node)
@@ -146,75 +148,77 @@ def _confirmed(  # as run()
     )
 
 
-def _takeover(cluster: Cluster, steps: Steps, known: Takeover) -> None:
+def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
     member = assessment.witnesses(cluster.topology)[0]
-    known.save(cluster.home)
-    with _noted(cluster.home, steps, known, f"{known.lost} arrêté, sans redémarrage"):
-        known.out_of_reach = fence.shut(cluster.topology, known.policies)
-        _extend(cluster.topology, known)
-    _by_hand(known)
-    with _noted(cluster.home, steps, known, f"Quorum d'etcd refait de {member} seul"):
+    takeover.save(cluster.home)
+    with _recorded_step(cluster.home, steps, takeover, f"{takeover.lost} arrêté, sans redémarrage"):
+        takeover.out_of_reach = fence.shut(cluster.topology, takeover.policies)
+        _extend(cluster.topology, takeover)
+    _warn_unreachable(takeover)
+    with _recorded_step(cluster.home, steps, takeover, f"Quorum d'etcd refait de {member} seul"):
         _start_survivors(cluster, but=member)
-        _quorum(cluster, known, member)
-    if Patroni(cluster).state(known.node).get("role") != "primary":
-        with _noted(cluster.home, steps, known, f"{known.node} rejoue le WAL archivé"):
-            _catch_up(cluster, known)
-    with _noted(cluster.home, steps, known, f"{known.node} promu"):
-        _still_lost(cluster, known)
-        closed_replica.promote(cluster, known.node)
-        _promote(cluster, known)
+        _quorum(cluster, takeover, member)
+    if Patroni(cluster).state(takeover.node).get("role") != "primary":
+        with _recorded_step(
+            cluster.home, steps, takeover, f"{takeover.node} rejoue le WAL archivé"
+        ):
+            _catch_up(cluster, takeover)
+    with _recorded_step(cluster.home, steps, takeover, f"{takeover.node} promu"):
+        _require_still_lost(cluster, takeover)
+        closed_replica.promote(cluster, takeover.node)
+        _promote(cluster, takeover)
     bootstrap.suspend_strict(cluster)
-    with _noted(cluster.home, steps, known, "Écriture par les entrées du site distant"):
+    with _recorded_step(cluster.home, steps, takeover, "Écriture par les entrées du site distant"):
         wait_entrances(cluster)
-    known.finished = known.finished or _now()
-    known.save(cluster.home)
+    takeover.finished = takeover.finished or _now()
+    takeover.save(cluster.home)
 
 
 @contextmanager
-def _noted(home: Home, steps: Steps, known: Takeover, title: str) -> Iterator[None]:
-    """Show a step, and keep in the journal how long it took the first time."""
+def _recorded_step(home: Home, steps: Steps, takeover: Takeover, title: str) -> Iterator[None]:
+    """Show a step, and record the duration of its first success in the DR state."""
     start = time.monotonic()
     with steps.step(title):
         yield
-    known.steps.setdefault(title, round(time.monotonic() - start, 1))
-    known.save(home)
+    takeover.steps.setdefault(title, round(time.monotonic() - start, 1))
+    takeover.save(home)
 
 
-def _extend(topology: Topology, known: Takeover) -> None:
-    """Foresee what a site that lived until now wrote since it was looked at."""
+def _extend(topology: Topology, takeover: Takeover) -> None:
+    """Extend the announced loss if the lost site kept running after it was assessed."""
     end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
-    if end is not None and known.until is not None and end.timestamp() <= known.until:
+    if end is not None and takeover.until is not None and end.timestamp() <= takeover.until:
         return
-    said = f"arrêté à {data_loss.clock(end)}" if end else "aucun arrêt constaté, perte sans borne"
-    known.until = (end or datetime.now(UTC)).timestamp()
-    if said not in known.foreseen:
-        known.foreseen += f" ; {known.lost} : {said}"
-        console.print(f"  Perte possible : {known.foreseen}.")
+    detail = f"arrêté à {data_loss.clock(end)}" if end else "aucun arrêt constaté, perte sans borne"
+    takeover.until = (end or datetime.now(UTC)).timestamp()
+    if detail not in takeover.foreseen:
+        takeover.foreseen += f" ; {takeover.lost} : {detail}"
+        console.print(f"  Perte possible : {takeover.foreseen}.")
 
 
-def _by_hand(known: Takeover) -> None:
-    if known.out_of_reach:
+def _warn_unreachable(takeover: Takeover) -> None:
+    if takeover.out_of_reach:
         console.print(
-            f"[red]✘[/] Hors de portée : {', '.join(known.out_of_reach)}. Éteignez leurs machines, "
-            "ou coupez-les du réseau : rallumées, elles serviraient leurs propres données. Le jour "
-            "de leur retour, « invoke dr.failback » dès qu'elles répondent toutes."
+            f"[red]✘[/] Hors de portée : {', '.join(takeover.out_of_reach)}. Éteignez leurs "
+            "machines, ou coupez-les du réseau : rallumées, elles serviraient leurs propres "
+            "données. Le jour de leur retour, « invoke dr.failback » dès qu'elles répondent toutes."
         )
 
 
-def _quorum(cluster: Cluster, known: Takeover, member: str) -> None:
+def _quorum(cluster: Cluster, takeover: Takeover, member: str) -> None:
     if not quorum.alone(cluster, member):
-        _still_lost(cluster, known)
-        # Before it is so: a return that believed in the old quorum would cost the new one.
-        known.recreated = True
-        known.save(cluster.home)
+        _require_still_lost(cluster, takeover)
+        # Save this first: a failback that assumed the old quorum would destroy the new one.
+        takeover.recreated = True
+        takeover.save(cluster.home)
         found = quorum.recreate(cluster, member)
         if wrong := quorum.problems(found, member):
             raise CitadelleError("Quorum refait, mais : " + " ; ".join(wrong))
-    known.recreated = True
+    takeover.recreated = True
 
 
 def _start_survivors(cluster: Cluster, but: str) -> None:
-    """Start what is stopped at the surviving site, or has lost its pod's network."""
+    """Start the remote site's stopped containers, and restart those that lost their network."""
     topology = cluster.topology
     ours = [c.name for c in topology.containers if topology.is_remote(c.node) and c.name != but]
     for order, states in (
@@ -223,74 +227,76 @@ def _start_survivors(cluster: Cluster, but: str) -> None:
     ):
         found = containers.health(cluster)
         for name in (name for name in ours if found[name] in states):
-            with suppress(CitadelleError):  # what the promotion needs is waited for afterwards
+            with suppress(CitadelleError):  # later steps wait for the ones that they need
                 order(topology.container(name))
 
 
-def _catch_up(cluster: Cluster, known: Takeover) -> None:
-    """Give the node all that the repository holds, and a timeline that nobody has used."""
-    election.skip_timelines(cluster, known.timeline, UNSEEN_TIMELINES)
+def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
+    """Replay the archived WAL on the node, and reserve an unused timeline for it."""
+    election.skip_timelines(cluster, takeover.timeline, UNSEEN_TIMELINES)
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
-        closed_replica.position(cluster, known.node)
-    elif not catch_up.replay(cluster, known.node):
+        closed_replica.position(cluster, takeover.node)
+    elif not catch_up.replay(cluster, takeover.node):
         console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
-def _still_lost(cluster: Cluster, known: Takeover) -> None:
-    """Raise CitadelleError when the lost site has come back meanwhile."""
+def _require_still_lost(cluster: Cluster, takeover: Takeover) -> None:
+    """Raise CitadelleError if the lost site has come back in the meantime."""
     back = [node for node in assessment.lost_nodes(cluster) if node.living]
     if back:
-        said = ", ".join(f"{m.name} ({m.answer})" for m in back)
+        detail = ", ".join(f"{m.name} ({m.answer})" for m in back)
         raise CitadelleError(
-            f"{known.lost} est revenu : {said}. Rien de plus n'a été fait.\n"
+            f"{takeover.lost} est revenu : {detail}. Rien de plus n'a été fait.\n"
             "« invoke dr.failback » le réintègre ; "
             f"« invoke dr.promote {takeover_plan.OVERRIDE} » l'arrête "
             "et continue."
         )
 
 
-def _promote(cluster: Cluster, known: Takeover) -> None:
-    """Order a manual failover, the only one that takes a node that is not synchronous."""
+def _promote(cluster: Cluster, takeover: Takeover) -> None:
+    """Request a manual failover, the only kind that accepts an asynchronous replica."""
     patroni = Patroni(cluster)
     pool = ThreadPoolExecutor(1)
-    orders: list[Future[httpx.Response]] = []
+    requests: list[Future[httpx.Response]] = []
     try:
         wait_until(
-            lambda: _unpromoted(patroni, known, pool, orders),
-            f"{known.node} primaire",
+            lambda: _poll_promotion(patroni, takeover, pool, requests),
+            f"{takeover.node} primaire",
             cluster.settings.patroni_ttl + PAST_LEASE_SECONDS,
-            f"Voir « invoke logs --node {known.node} » ; la même commande reprend.",
+            f"Voir « invoke logs --node {takeover.node} » ; la même commande reprend.",
         )
     finally:
         pool.shutdown(wait=False)
 
 
-def _unpromoted(
+def _poll_promotion(
     patroni: Patroni,
-    known: Takeover,
+    takeover: Takeover,
     pool: ThreadPoolExecutor,
-    orders: list[Future[httpx.Response]],
+    requests: list[Future[httpx.Response]],
 ) -> str | None:
-    """Return what is missing; order the failover whenever no order is under way."""
-    if not (row := patroni.state(known.node)):
-        return f"{known.node} muet"
+    """Return why the node is not primary yet; request a failover unless one is pending."""
+    if not (row := patroni.state(takeover.node)):
+        return f"{takeover.node} muet"
     role, state = str(row.get("role")), str(row.get("state"))
-    if (role, state) == ("primary", "running") and int(row.get("timeline") or 0) > known.timeline:
+    if (role, state) == ("primary", "running") and int(
+        row.get("timeline") or 0
+    ) > takeover.timeline:
         return None
-    if not orders or orders[-1].done():
-        orders.append(pool.submit(_order, patroni, known.node))
-    return f"{known.node} {words.role(role)}, {words.state(state)}, {_said(orders)}"
+    if not requests or requests[-1].done():
+        requests.append(pool.submit(_request_failover, patroni, takeover.node))
+    return f"{takeover.node} {words.role(role)}, {words.state(state)}, {_last_response(requests)}"
 
 
-def _order(patroni: Patroni, node: str) -> httpx.Response:
+def _request_failover(patroni: Patroni, node: str) -> httpx.Response:
     body = {"candidate": node}
     options = {"body": body, "auth": patroni.auth, "seconds": ORDER_SECONDS}
     return patroni.request(node, "POST", "/failover", **options)
 
 
-def _said(orders: list[Future[httpx.Response]]) -> str:
-    """Return Patroni's last answer to an order."""
-    ended = [order for order in orders if order.done()]
+def _last_response(requests: list[Future[httpx.Response]]) -> str:
+    """Describe Patroni's last response to a failover request."""
+    ended = [order for order in requests if order.done()]
     if not ended:
         return "ordre donné"
     if (error := ended[-1].exception()) is not None:
@@ -300,7 +306,7 @@ def _said(orders: list[Future[httpx.Response]]) -> str:
 
 
 def wait_entrances(cluster: Cluster) -> None:
-    """Write through the load balancer and the pooler that are left: clients list both sites."""
+    """Wait until a write succeeds through HAProxy and PgBouncer; clients list both sites."""
     strict = cluster.settings.pooling == "strict"
 
     def missing() -> str | None:
@@ -319,15 +325,15 @@ def _now() -> str:
 
 
 def show(outcome: Promotion) -> None:
-    """Print how long each step took and what was foreseen."""
-    known = outcome.journal
+    """Print the new primary, the total duration and the announced loss."""
+    takeover = outcome.journal
     if not outcome.changed:
-        console.print(f"{known.node} est promu depuis {known.finished} : rien à faire.")
+        console.print(f"{takeover.node} est promu depuis {takeover.finished} : rien à faire.")
         return
-    total = sum(known.steps.values())
-    console.print(f"{known.node} est le primaire, sans {known.lost}, en {decimal(total)} s.")
-    console.print(f"Perte annoncée : {known.foreseen}.")
+    total = sum(takeover.steps.values())
+    console.print(f"{takeover.node} est le primaire, sans {takeover.lost}, en {decimal(total)} s.")
+    console.print(f"Perte annoncée : {takeover.foreseen}.")
     console.print(
-        f"{known.lost} ne doit pas être rallumé tant que le lien est coupé ; à son retour : "
+        f"{takeover.lost} ne doit pas être rallumé tant que le lien est coupé ; à son retour : "
         "« invoke dr.failback »."
     )

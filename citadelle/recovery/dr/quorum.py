@@ -1,13 +1,12 @@
-"""etcd's quorum from the one member that is left: its data kept, the others forgotten.
+"""Recreate etcd's quorum from the last remaining member, keeping its data.
 
-``force-new-cluster`` (etcd operations guide, « Disaster recovery ») makes the member the only
-one, in a start without any network that ends by itself; users, roles and keys stay. The members
-that it forgets are written down as removed for good: whoever of them comes back is told so by the
-first exchange (HTTP 410) and stops, before it could elect anybody. That is what keeps a lost
-site that comes back from having a primary of its own.
+The member starts once, without a network, with ``force-new-cluster`` (etcd operations guide,
+"Disaster recovery"). Users, roles and keys are kept. The other members are recorded as removed: one
+that comes back gets HTTP 410 on its first exchange and stops before any election. This is what
+prevents a returning site from having its own primary.
 
-The same start on a copy in memory is the rehearsal: it tells beforehand whether it will work, and
-what the member knows, which nobody can ask while there is no quorum (a login needs one).
+The rehearsal does the same on an in-memory copy. It shows whether the recreation will work, and
+reads the member's keys, which is otherwise impossible because logging in needs a quorum.
 """
 
 from __future__ import annotations
@@ -30,18 +29,18 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
 
-# Reading the WAL and an election alone: some seconds on two slow cores.
+# Reading the WAL and a single-member election take a few seconds on two slow cores.
 ONCE_SECONDS = 60
-# With the copy before it, the questions and the end.
+# The whole script also copies the data, sends the queries and stops etcd.
 RUN_SECONDS = 120
-# A restart on data that is its own.
+# This is the time allowed for the member to restart on its own data.
 SINGLE_SECONDS = 60
-# The data twice over (the copy and etcd's own WAL files of 64 Mio each).
+# The tmpfs holds twice the data: the copy, and etcd's own WAL files of 64 MiB each.
 COPY_SIZE = "1g"
 
-# Standard input: one line with the login (JSON), one with the question (JSON), then etcd's
-# configuration. Prints one JSON line per answer: without a login, the login, members, users,
-# roles, keys. A token is in a file, never in the arguments.
+# The script reads the login (one JSON line), the range query (one JSON line), then etcd's
+# configuration. It prints one JSON line per response: anonymous request, login, members, users,
+# roles, keys. The token is passed in a file, never as an argument.
 SCRIPT = """
 set -eu
 umask 077
@@ -79,9 +78,9 @@ wait "$pid" || true  # its status is the signal just sent
 
 @dataclass(frozen=True)
 class Past:
-    """What one member holds of the cluster that it was part of.
+    """What an etcd member's data say about the cluster that it belonged to.
 
-    ``optime`` is the primary's last WAL position that Patroni wrote down, in bytes.
+    ``optime`` is the primary's last WAL position recorded by Patroni, in bytes.
     """
 
     members: tuple[str, ...]
@@ -93,22 +92,22 @@ class Past:
 
 
 def rehearse(cluster: Cluster, node: str) -> Past:
-    """Recreate the quorum on a copy in memory and return what it knows; nothing is changed.
+    """Recreate the quorum on an in-memory copy and return its state; nothing is changed.
 
     Raises:
-        CitadelleError: when the member's data do not make a quorum.
+        CitadelleError: if no quorum can be made from the member's data.
     """
-    return _past(cluster.topology, _once(cluster, node, copy=True))
+    return _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=True))
 
 
 def recreate(cluster: Cluster, node: str) -> Past:
-    """Make the member the only one of its quorum, and start it again; return what it knows.
+    """Make the node the only member of its quorum, restart it, and return its state.
 
     Raises:
-        CitadelleError: when it does not come up, or lost its authentication.
+        CitadelleError: if it does not come up, or no longer requires authentication.
     """
     engine.containers.stop(cluster.topology.container(node), grace=30)
-    found = _past(cluster.topology, _once(cluster, node, copy=False))
+    found = _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=False))
     engine.containers.start(cluster.topology.container(node))
     wait_until(
         lambda: None if alone(cluster, node) else "pas de leader, ou d'autres membres",
@@ -116,12 +115,12 @@ def recreate(cluster: Cluster, node: str) -> Past:
         SINGLE_SECONDS,
         f"Voir « invoke logs --node {node} ».",
     )
-    _still_closed(cluster, node)
+    _require_authentication(cluster, node)
     return found
 
 
 def alone(cluster: Cluster, node: str) -> bool:
-    """Tell whether the member leads a quorum of which it is the only one."""
+    """Tell whether the node is the leader and the only member of its quorum."""
     client = Etcd(cluster, (node,))
     if not client.member(node).leader:
         return False
@@ -133,8 +132,8 @@ def alone(cluster: Cluster, node: str) -> bool:
     return names == [node]
 
 
-def _still_closed(cluster: Cluster, node: str) -> None:
-    """Raise CitadelleError when somebody without a login gets an answer."""
+def _require_authentication(cluster: Cluster, node: str) -> None:
+    """Raise CitadelleError if etcd answers an unauthenticated request."""
     client = Etcd(cluster, (node,))
     try:
         client.call("/kv/range", range_of(prefix(cluster.topology)))
@@ -160,57 +159,57 @@ def problems(past: Past, node: str) -> list[str]:
 
 
 def configuration(cluster: Cluster, node: str, *, copy: bool) -> dict[str, Any]:
-    """Return the member's own configuration, but for what the one start needs."""
+    """Return the member's configuration, adapted for one start with ``force-new-cluster``."""
     container = next(
         c for c in cluster.topology.containers if c.name == node and c.role is Role.ETCD
     )
     texts = render.files(cluster.topology, container, pki.fingerprint(cluster.home))
     found: dict[str, Any] = yaml.safe_load(texts["etcd.yml"])
     s = cluster.settings
-    # Loopback: without a network, its own address does not exist.
+    # Listen on loopback: without a network, the member's own address does not exist.
     found["listen-peer-urls"] = f"https://127.0.0.1:{s.etcd_peer_port}"
     found["listen-client-urls"] = f"https://127.0.0.1:{s.etcd_client_port}"
     found["listen-metrics-urls"] = f"https://127.0.0.1:{s.etcd_metrics_port}"
     found["force-new-cluster"] = True
     if copy:
-        found["data-dir"] = "/tmp/data"  # noqa: S108  # the container's own, in memory
+        found["data-dir"] = "/tmp/data"  # noqa: S108  # the container's tmpfs
     return found
 
 
-def _once(cluster: Cluster, node: str, *, copy: bool) -> list[dict[str, Any]]:
-    """Start the member alone, ask it, end it; return its answers in the order of SCRIPT."""
+def _force_new_cluster(cluster: Cluster, node: str, *, copy: bool) -> list[dict[str, Any]]:
+    """Run SCRIPT on the member's data or on a copy, and return its responses in order."""
     s = cluster.settings
     name = cluster.topology.container(f"{node}-{'copie' if copy else 'reprise'}")
     engine.containers.remove(name)
     login = {"name": "root", "password": s.etcd_root_password.reveal()}
-    question = range_of(prefix(cluster.topology))
-    parts = (login, question, configuration(cluster, node, copy=copy))
+    query = range_of(prefix(cluster.topology))
+    parts = (login, query, configuration(cluster, node, copy=copy))
     text = "\n".join(json.dumps(part) for part in parts)
     command = ("sh", "-c", SCRIPT, "sh", str(s.etcd_client_port), str(ONCE_SECONDS))
-    member = _member(cluster, node, name, copy=copy)
+    member = _container(cluster, node, name, copy=copy)
     try:
-        said = member.run(*command, stdin=text.encode(), seconds=RUN_SECONDS)
+        output = member.run(*command, stdin=text.encode(), seconds=RUN_SECONDS)
     finally:
         engine.containers.remove(name)
-    return [json.loads(line) for line in said.splitlines() if line.strip()]
+    return [json.loads(line) for line in output.splitlines() if line.strip()]
 
 
-def _member(cluster: Cluster, node: str, name: str, *, copy: bool) -> Confined:
-    """Return a container that has the member's files and its data, or reads them."""
+def _container(cluster: Cluster, node: str, name: str, *, copy: bool) -> Confined:
+    """Return a container with the member's files and data; the data are read-only for a copy."""
     uid = UID[Role.ETCD]
     data = "/source" if copy else "/var/lib/citadelle"
-    places = (
+    mounts = (
         Tmpfs(owner=uid, options=f"size={COPY_SIZE}"),
         Volume(f"{cluster.name}_conf-{node}", "/etc/citadelle", read_only=True),
         Volume(f"{cluster.name}_data-{node}", data, read_only=copy),
     )
     image = engine.containers.get(cluster.topology.container(node)).image_id
-    return Confined(image, user=f"{uid}:{uid}", name=name, mounts=places, labels=labels(cluster))
+    return Confined(image, user=f"{uid}:{uid}", name=name, mounts=mounts, labels=labels(cluster))
 
 
-def _past(topology: Topology, answers: list[dict[str, Any]]) -> Past:
-    unknown, login, members, users, roles, keys = answers
-    if "users" not in unknown and "token" not in login:
+def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> Past:
+    anonymous, login, members, users, roles, keys = answers
+    if "users" not in anonymous and "token" not in login:
         raise CitadelleError(
             "etcd refuse ETCD_ROOT_PASSWORD de .env, changé depuis (« invoke rotate ») : prenez le "
             ".env du dernier coffre. Rien n'a été touché."
@@ -225,14 +224,14 @@ def _past(topology: Topology, answers: list[dict[str, Any]]) -> Past:
         members=tuple(sorted(member["name"] for member in members["members"])),
         users=frozenset(users.get("users", [])),
         roles=frozenset(roles.get("roles", [])),
-        open_to_all="users" in unknown,
+        open_to_all="users" in anonymous,
         leader=values.get("leader", ""),
         optime=_optime(values.get("status", "")),
     )
 
 
 def _optime(status: str) -> int | None:
-    """Return the position in Patroni's ``/status`` key; None when it is not there."""
+    """Return the LSN in Patroni's ``/status`` key, or None if it is missing."""
     try:
         return int(json.loads(status)["optime"])
     except (ValueError, KeyError, TypeError):

@@ -1,4 +1,4 @@
-"""What is about to happen, what forbids it, and the sentence that the operator must type."""
+"""Plan a site promotion: its steps, what blocks it, and the phrase that confirms it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.dr.assessment import Assessment, LostNode
 from citadelle.recovery.dr.data_loss import UNKNOWN, clock
 
-# The operator's option that overrides the refusals of `PromotionPlan.living`.
+# This option overrides the refusals listed in `PromotionPlan.living`.
 OVERRIDE = "--although-alive"
 STEPS = (
     "arrêter ce qui tourne encore dans {lost}, et ne plus le laisser redémarrer",
@@ -31,7 +31,7 @@ STEPS = (
 
 @dataclass(frozen=True)
 class PromotionPlan:
-    """``wrong`` forbids it; ``living`` too, unless overridden; both in French."""
+    """``blockers`` always forbid the promotion, ``living`` unless overridden; in French."""
 
     topology: Topology
     node: str
@@ -46,7 +46,7 @@ class PromotionPlan:
 
     @property
     def sentence(self) -> str:
-        """What must be typed: it says what the operator takes upon himself."""
+        """The confirmation phrase, which names each risk that the operator accepts."""
         words = [f"promouvoir {self.node}", f"{self.lost} est perdu"]
         words += [] if self.sight.bound.known else ["perte inconnue"]
         words += [f"bien que {self.lost} réponde"] if self.living else []
@@ -54,18 +54,18 @@ class PromotionPlan:
 
 
 def plan(topology: Topology, node: str, seen: Assessment) -> PromotionPlan:
-    """Judge what was seen."""
+    """Build the promotion plan from an assessment."""
     alive = living(seen.lost, seen.quorum, seen.unpromoted)
-    return PromotionPlan(topology, node, seen, _wrong(seen), alive)
+    return PromotionPlan(topology, node, seen, _blockers(seen), alive)
 
 
 def only_node(topology: Topology) -> str:
-    """Return the first PostgreSQL out of the preferred datacentre; "" when all are in it."""
+    """Return the first PostgreSQL node outside the preferred datacentre, or "" if none is."""
     return next((name for name in topology.pg if topology.is_remote(name)), "")
 
 
 def check_node(topology: Topology, node: str) -> None:
-    """Raise CitadelleError for a node that no takeover can promote, before anything is asked."""
+    """Raise CitadelleError if the topology alone rules out promoting this node."""
     lost = topology.preferred_datacenter
     remotes = ", ".join(name for name in topology.pg if topology.is_remote(name)) or "aucun"
     if node not in topology.pg:
@@ -89,20 +89,20 @@ def check_node(topology: Topology, node: str) -> None:
 def living(
     nodes: tuple[LostNode, ...], members: tuple[str, ...], unpromoted: str = ""
 ) -> list[str]:
-    """Return the reasons to think that the preferred site lives, in French."""
+    """Return the signs that the preferred site is still alive, in French."""
     found = [f"{m.name} répond ({m.answer})" for m in nodes if m.living and kind_of(m.name) == "pg"]
     if members:
         why = unpromoted or "Patroni y bascule de lui-même"
         found.append(f"etcd a la majorité ({', '.join(members)}) : {why}")
-    found += [f"{m.name} est en pause : réveillé, il reprendrait" for m in nodes if _frozen(m)]
+    found += [f"{m.name} est en pause : réveillé, il reprendrait" for m in nodes if _is_paused(m)]
     return found
 
 
-def _frozen(node: LostNode) -> bool:
+def _is_paused(node: LostNode) -> bool:
     return kind_of(node.name) == "pg" and node.containers.get(node.name) == "paused"
 
 
-def _wrong(seen: Assessment) -> list[str]:
+def _blockers(seen: Assessment) -> list[str]:
     found = []
     if seen.remote.problem:
         found.append(f"{seen.remote.node} ne répond pas : {seen.remote.problem}")
@@ -117,17 +117,17 @@ def _wrong(seen: Assessment) -> list[str]:
 
 
 def show(found: PromotionPlan) -> None:
-    """Print what was seen and what would be done."""
-    console.print(_lost(found.sight))
-    console.print(_known(found))
+    """Print the assessment and the steps of the promotion."""
+    console.print(_lost_site_table(found.sight))
+    console.print(_candidate_table(found))
     member = assessment.witnesses(found.topology)[0]
     for number, text in enumerate(STEPS, 1):
-        said = text.format(lost=found.lost, member=member, node=found.node)
-        console.print(f"  {number}. {said}")
+        step = text.format(lost=found.lost, member=member, node=found.node)
+        console.print(f"  {number}. {step}")
     slots.warn_of_loss(found.topology, "après « invoke dr.failback »")
 
 
-def _lost(seen: Assessment) -> Table:
+def _lost_site_table(seen: Assessment) -> Table:
     grid = progress.table("Le centre perdu, vu d'ici", "Nœud", "Moteur", "Réseau")
     for node in seen.lost:
         states = sorted({words.state(word) for word in node.containers.values()})
@@ -135,26 +135,30 @@ def _lost(seen: Assessment) -> Table:
     return grid
 
 
-def _known(found: PromotionPlan) -> Table:
+def _candidate_table(found: PromotionPlan) -> Table:
     seen, grid = found.sight, progress.table(f"Ce que {found.node} sait", "Fait", "Valeur")
-    has = seen.remote.received
-    commit = f"{clock(has.last_commit)} (il y a {_ago(seen):.0f} s)" if has.last_commit else UNKNOWN
+    replica = seen.remote.received
+    commit = (
+        f"{clock(replica.last_commit)} (il y a {_last_commit_age(seen):.0f} s)"
+        if replica.last_commit
+        else UNKNOWN
+    )
     grid.add_row("Dernière transaction rejouée", commit)
-    grid.add_row("WAL reçu", _bytes(has.received))
-    grid.add_row("WAL rejoué", _bytes(has.replayed))
+    grid.add_row("WAL reçu", _format_lsn(replica.received))
+    grid.add_row("WAL rejoué", _format_lsn(replica.replayed))
     past = seen.past
     grid.add_row("Primaire au dernier battement", (past and past.leader) or UNKNOWN)
-    grid.add_row("Sa position alors", _bytes(past.optime if past else None))
+    grid.add_row("Sa position alors", _format_lsn(past.optime if past else None))
     stopped = clock(seen.stopped) if seen.stopped else "pas d'arrêt constaté par le moteur"
     grid.add_row(f"{found.lost} arrêté", stopped)
     grid.add_row("Perte possible", str(seen.bound))
     return grid
 
 
-def _ago(seen: Assessment) -> float:
+def _last_commit_age(seen: Assessment) -> float:
     commit = seen.remote.received.last_commit
     return (seen.at - commit).total_seconds() if commit else 0.0
 
 
-def _bytes(position: int | None) -> str:
+def _format_lsn(position: int | None) -> str:
     return UNKNOWN if position is None else f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"

@@ -1,0 +1,1 @@
+"""Manual repairs: force a failover, rebuild a node, free or reset etcd."""

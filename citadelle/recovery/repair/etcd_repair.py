@@ -1,4 +1,4 @@
-"""An etcd that is full, or beyond repair. It holds roles only: no application's data."""
+"""Free the space of a full etcd, or reset it. etcd holds cluster state, no application data."""
 
 from __future__ import annotations
 
@@ -16,31 +16,31 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
 from citadelle.observe.operations import dr_state
 
-# First words of the keys of Patroni 4.1, and of ours.
+# These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
 KNOWN = frozenset(
     {"config", "failover", "failsafe", "history", "initialize", "leader", "members", "optime"}
     | {"status", "sync", "copies", "copying", "health", "quarantine", "succession"}
 )
 EVERY_KEY = {"key": "AA==", "range_end": "AA==", "keys_only": True}
-# etcd's --max-txn-ops.
+# This is etcd's --max-txn-ops.
 BATCH = 128
 
 
 def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
-    """Give back its space and lift NOSPACE; keys of others go only if needed, and ``confirmed``."""
+    """Compact etcd and clear NOSPACE; delete foreign keys only if needed and ``confirmed``."""
     members = [m.name for m in Etcd(cluster).members() if m.healthy or m.alarm]
     if 2 * len(members) <= len(cluster.etcd):
         raise CitadelleError("etcd n'a pas sa majorité : « invoke up » relance ses membres.")
     client = etcd_member.root(cluster, members)
-    _shrink(client, steps)
-    if _crowded(client) and (keys := _foreign(client)):
+    _compact(client, steps)
+    if _over_half_quota(client) and (keys := _foreign_keys(client)):
         confirmed([dcs.decoded(key) for key in keys])
         with steps.step("Clés étrangères supprimées"):
             for start in range(0, len(keys), BATCH):
                 batch = [{"request_delete_range": {"key": k}} for k in keys[start : start + BATCH]]
                 client.call("/kv/txn", {"success": batch})
-        _shrink(client, steps)
-    if _crowded(client):
+        _compact(client, steps)
+    if _over_half_quota(client):
         raise CitadelleError(
             "etcd reste plein, sans doute de baux (docs/securite.md) : « invoke etcd.repair "
             "--reset » le refait à neuf."
@@ -53,7 +53,7 @@ def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Ste
         wait_until(lambda: " ".join(etcd.alarms(cluster)) or None, "etcd", etcd.QUORUM_SECONDS)
 
 
-def _shrink(client: Etcd, steps: Steps) -> None:
+def _compact(client: Etcd, steps: Steps) -> None:
     with steps.step("Historique compacté, chaque membre défragmenté"):
         revision = client.call("/maintenance/status", {})["header"]["revision"]
         try:
@@ -65,8 +65,8 @@ def _shrink(client: Etcd, steps: Steps) -> None:
             client.call("/maintenance/defragment", {}, (member.name,))
 
 
-def _crowded(client: Etcd) -> bool:
-    """Tell whether a member still takes more than half of its quota."""
+def _over_half_quota(client: Etcd) -> bool:
+    """Tell whether any member still uses more than half of its quota."""
     return any(
         2 * int(client.call("/maintenance/status", {}, (node,))["dbSize"])
         > (client.counter(node, "etcd_server_quota_backend_bytes") or 0)
@@ -74,7 +74,7 @@ def _crowded(client: Etcd) -> bool:
     )
 
 
-def _foreign(client: Etcd) -> list[str]:
+def _foreign_keys(client: Etcd) -> list[str]:
     start = etcd.prefix(client.topology)
     keys = (row["key"] for row in client.call("/kv/range", {**EVERY_KEY}).get("kvs", []))
     ours = tuple(f"{start}{name}/" for name in KNOWN)
@@ -82,17 +82,19 @@ def _foreign(client: Etcd) -> list[str]:
 
 
 def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
-    """Erase every member; `up` then finds the primary in PostgreSQL's own data."""
+    """Wipe every member; `up` then identifies the primary from PostgreSQL's own data."""
     dr_state.refuse(cluster.home, "Refaire etcd")
     preflight.check(cluster)
     if silent := containers.look(cluster)[1]:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
     try:
-        held = [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]
-    except CitadelleError:  # which may be why it is reset
-        held = []
-    if held:
-        raise CitadelleError(f"{held[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord.")
+        quarantined = [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]
+    except CitadelleError:  # an unreadable etcd may be the reason for the reset
+        quarantined = []
+    if quarantined:
+        raise CitadelleError(
+            f"{quarantined[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord."
+        )
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
         bootstrap.stop_postgres(cluster)

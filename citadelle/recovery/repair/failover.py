@@ -1,4 +1,4 @@
-"""A forced promotion: etcd has its quorum, and all who had every acknowledged write are lost."""
+"""Force a failover when etcd has a quorum but every node with all acknowledged writes is lost."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from citadelle.recovery.dr import assessment, catch_up, closed_replica, data_los
 
 @dataclass(frozen=True)
 class Plan:
-    """Who would be promoted, and at what cost."""
+    """The node that would be promoted, and the possible data loss."""
 
     keys: dcs.Keys
     node: str
@@ -31,18 +31,18 @@ class Plan:
 
     @property
     def left_out(self) -> list[str]:
-        """Who may have writes that the next primary has not."""
+        """The nodes that may have writes which the new primary lacks."""
         own = self.survivors[self.node]
         return [*self.absent, *(node for node, end in self.survivors.items() if end > own)]
 
     @property
     def sentence(self) -> str:
-        """What must be typed."""
+        """The confirmation phrase."""
         return f"promouvoir {self.node}, perte acceptée"
 
 
 def prepare(cluster: Cluster) -> Plan:
-    """Look, and change nothing; CitadelleError when no promotion has to be forced, or can be."""
+    """Plan the failover, read-only; raise CitadelleError if it is unnecessary or impossible."""
     if not any(member.healthy for member in Etcd(cluster).members()):
         raise CitadelleError(
             "etcd ne sert pas : voir « invoke status » ; un centre perdu : « invoke dr.promote »."
@@ -64,33 +64,33 @@ def prepare(cluster: Cluster) -> Plan:
         for node in cluster.pg
         if not assessment.remote(cluster, node).problem or closed_replica.is_closed(cluster, node)
     ]
-    # One without data has nothing to keep, and copies the next primary.
+    # An uninitialized node has no data to keep, and will copy the new primary.
     empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
     absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
     found = {node: closed_replica.position(cluster, node) for node in running}
     node = election.most_advanced(cluster.topology, election.on_branch(cluster, found))
     ended = assessment.stopped(cluster.topology, absent)
-    has, optime = (
+    received, optime = (
         assessment.running_or_stopped(cluster, node).received,
         keys.json("status").get("optime"),
     )
-    loss = data_loss.bound(has, optime, ended or datetime.now(UTC), ended=bool(ended))
+    loss = data_loss.bound(received, optime, ended or datetime.now(UTC), ended=bool(ended))
     return Plan(keys, node, found, absent, loss)
 
 
 def _refuse_living(cluster: Cluster, nodes: list[str]) -> None:
     for node in nodes:
-        if said := assessment.answer(cluster, node)[0]:
+        if reply := assessment.answer(cluster, node)[0]:
             raise CitadelleError(
-                f"{node} n'est pas perdu ({said}), et peut avoir plus d'écritures. Attendez qu'il "
+                f"{node} n'est pas perdu ({reply}), et peut avoir plus d'écritures. Attendez qu'il "
                 "démarre ; pour vous en passer, sur sa machine : "
                 f"« docker stop {cluster.topology.container(node)} »."
             )
 
 
 def show(plan: Plan) -> None:
-    """Print what was seen and what would be done."""
+    """Print each node's position and future role, and the possible loss."""
     grid = progress.table("Promotion forcée", "Nœud", "WAL rejoué", "Deviendrait")
     fates = dict.fromkeys(plan.left_out, "en quarantaine, données gardées") | {
         plan.node: "primaire"
@@ -102,7 +102,7 @@ def show(plan: Plan) -> None:
 
 
 def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
-    """Promote; nothing is if a primary has come back meanwhile."""
+    """Promote the planned node, unless a primary has come back in the meantime."""
     if archive and cluster.topology.backup:
         with steps.step(f"{plan.node} rejoue le WAL archivé"):
             if not catch_up.replay(cluster, plan.node):
@@ -110,9 +110,9 @@ def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
                     "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
                     "promu. Relancez-le, ou ajoutez --without-archive."
                 )
-        has = assessment.running_or_stopped(cluster, plan.node).received
+        received = assessment.running_or_stopped(cluster, plan.node).received
         optime = plan.keys.json("status").get("optime")
-        left = data_loss.bound(has, optime, plan.loss.until, ended=plan.loss.ended)
+        left = data_loss.bound(received, optime, plan.loss.until, ended=plan.loss.ended)
         console.print(f"  Perte possible désormais : {left}.")
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)

@@ -1,4 +1,4 @@
-"""One node's data replaced by those of the others: a PostgreSQL replica, or a member of etcd."""
+"""Wipe a PostgreSQL replica or an etcd member, and copy its data again from the other nodes."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from citadelle.observe.operations import dr_state, maintenance_state, restore_st
 from citadelle.recovery.repair import etcd_repair
 
 STOP_SECONDS, LOOK_SECONDS = 60, 5
-# Without WAL it would wait for the repository; that this WAL is gone by the end says nothing.
+# Without -Xfetch, pg_basebackup would wait for archiving. An error about removed WAL is harmless.
 TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
 WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
-# pg_control first: what an interruption leaves cannot be started.
+# Delete pg_control first, so that an interrupted wipe leaves data that cannot be started.
 WIPE = (
     f"{data_volumes.OWN}; rm -f {data_volumes.PGDATA}/global/pg_control; "
     f"find {data_volumes.PGDATA} -mindepth 1 -delete"
@@ -33,24 +33,26 @@ STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'str
 
 
 def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
-    """Rebuild it; CitadelleError, with its data whole, unless the others have all of them."""
+    """Rebuild the node; CitadelleError before the wipe unless the others have all its data."""
     bootstrap.require_known(cluster.topology, node)
     dr_state.refuse(cluster.home, f"Refaire {node}")
     maintenance_state.refuse(cluster, node)
     if node in cluster.etcd:
-        _member(cluster, node, confirmed, steps)
+        _rebuild_member(cluster, node, confirmed, steps)
     elif node in cluster.pg:
-        _replica(cluster, node, confirmed, steps)
+        _rebuild_replica(cluster, node, confirmed, steps)
     else:
         raise CitadelleError(
             f"{node} n'est ni un PostgreSQL ni un membre d'etcd : « invoke restart {node} »."
         )
 
 
-def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
-    _majority(cluster, node)
+def _rebuild_member(
+    cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps
+) -> None:
+    _require_majority(cluster, node)
     confirmed()
-    others = _majority(cluster, node)
+    others = _require_majority(cluster, node)
     with steps.step(f"{node} quitte le quorum, et y revient vide"):
         client = etcd_member.root(cluster, others)
         if client.member(node).leader:
@@ -58,9 +60,9 @@ def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: S
         etcd_member.replace(cluster, node, client)
         advice = f"Voir « invoke logs --node {node} »."
         wait_until(lambda: _behind(client, node), node, etcd_member.MEMBER_SECONDS, advice)
-    # It has replayed etcd's log: a former overflow in there raises NOSPACE again, for all members.
+    # The member has replayed etcd's log, where a past overflow raises NOSPACE again on all members.
     if client.member(node).alarm == "NOSPACE":
-        etcd_repair.reclaim(cluster, _keep_keys, steps)
+        etcd_repair.reclaim(cluster, _refuse_key_deletion, steps)
 
     def unhealthy() -> str | None:
         member = client.member(node)
@@ -70,7 +72,7 @@ def _member(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: S
 
 
 def _behind(client: Etcd, node: str) -> str | None:
-    """Write through a member, which answers once it has applied all that came before."""
+    """Return why a member is not caught up; a write through it waits for all earlier entries."""
     try:
         client.call("/lease/grant", {"TTL": 1}, (node,))
     except CitadelleError as error:
@@ -78,12 +80,12 @@ def _behind(client: Etcd, node: str) -> str | None:
     return None
 
 
-def _keep_keys(_keys: list[str]) -> None:
+def _refuse_key_deletion(_keys: list[str]) -> None:
     raise CitadelleError("etcd est plein (NOSPACE) de clés étrangères : « invoke etcd.repair ».")
 
 
-def _majority(cluster: Cluster, node: str) -> list[str]:
-    """Return the other members that vote; CitadelleError unless they are a quorum."""
+def _require_majority(cluster: Cluster, node: str) -> list[str]:
+    """Return the other voting members; raise CitadelleError unless they form a quorum."""
     voters = [m.name for m in Etcd(cluster).members() if m.healthy and not m.learner]
     others = [name for name in voters if name != node]
     if 2 * len(others) <= len(cluster.etcd):
@@ -94,18 +96,20 @@ def _majority(cluster: Cluster, node: str) -> list[str]:
     return others
 
 
-def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
-    _source(cluster, node)
+def _rebuild_replica(
+    cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps
+) -> None:
+    _require_source(cluster, node)
     restore_state.refuse(cluster)
-    # A copy under way is waited for, not begun again.
-    if not _copied(dcs.read(cluster), node):
+    # If a copy is already in progress, wait for it instead of starting again.
+    if not _is_copying(dcs.read(cluster), node):
         confirmed()
-        with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as tell:
-            _read_source(cluster, tell)
-        _source(cluster, node)  # that may have taken hours, and this node been promoted
+        with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as report:
+            _verify_source(cluster, report)
+        _require_source(cluster, node)  # the node may have been promoted during that long read
         with steps.step(f"{node} arrêté, ses données effacées"):
             _wipe(cluster, node)
-    with steps.step(f"{node} se recopie") as tell:
+    with steps.step(f"{node} se recopie") as report:
 
         def missing() -> str | None:
             patroni = Patroni(cluster)
@@ -113,7 +117,7 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
             if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
                 return None if own.get("replication_state") == "streaming" else "démarre"
             state = words.state(own.get("state", "starting"))
-            tell(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
+            report(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
             return state
 
         advice = f"Voir « invoke logs --node {node} »."
@@ -122,8 +126,8 @@ def _replica(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: 
     bootstrap.resume_strict(cluster)
 
 
-def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
-    """Run a base backup that is discarded; CitadelleError with the file that ends it."""
+def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
+    """Test the primary with a discarded base backup; CitadelleError names the failing file."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     argv = [*TRIAL, "--host=/run/postgresql", f"--port={cluster.settings.pg_port}"]
     argv.append(f"--username={cluster.settings.replicator_user}")
@@ -133,21 +137,21 @@ def _read_source(cluster: Cluster, tell: Callable[[str], None]) -> None:
     )
     pool.shutdown(wait=False)
     while not wait([work], LOOK_SECONDS).done:
-        tell(postgres.run_sql(topology, leader, SENT).strip())
+        report(postgres.run_sql(topology, leader, SENT).strip())
     try:
         work.result()
     except CitadelleError as error:
         if WAL_GONE.match(str(error)):
             return
-        said = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
+        detail = " ; ".join(re.findall(r"(?:WARNING|ERROR|FATAL): +(.+)", str(error))[-3:])
         raise CitadelleError(
-            f"{leader} ne se laisse pas copier ({said or error}). Sortez un fichier étranger de "
+            f"{leader} ne se laisse pas copier ({detail or error}). Sortez un fichier étranger de "
             "ses données ; pour des pages abîmées, voir docs/reparation.md. Rien n'a été effacé."
         ) from None
 
 
-def _copied(keys: dcs.Keys, node: str) -> bool:
-    """Tell whether its copy is under way, and not waiting between two failures."""
+def _is_copying(keys: dcs.Keys, node: str) -> bool:
+    """Tell whether the node is being copied, and is not merely waiting after a failed attempt."""
     blocked = keys.json(f"health/{node}").get("repair_blocked")
     return keys.json(f"members/{node}").get("state") == "creating replica" and not blocked
 
@@ -159,9 +163,9 @@ def _wipe(cluster: Cluster, node: str) -> None:
     topology = cluster.topology
     try:
         engine.containers.stop(topology.container(node), grace=STOP_SECONDS)
-        # Until the primary has gone on without it, its data may be needed for a failover.
+        # A failover may need its data until the primary has dropped it as a synchronous standby.
         wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
-        _source(cluster, node)
+        _require_source(cluster, node)
         data_volumes.within(cluster, node, WIPE)
         dcs.delete(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
     finally:
@@ -169,12 +173,12 @@ def _wipe(cluster: Cluster, node: str) -> None:
             engine.containers.start(topology.container(name))
 
 
-def _source(cluster: Cluster, node: str) -> None:
-    """Raise CitadelleError unless another node is a primary that can be copied now."""
+def _require_source(cluster: Cluster, node: str) -> None:
+    """Raise CitadelleError unless another node is the primary and can be copied now."""
     patroni = Patroni(cluster)
     leader, (_, paused) = patroni.require_leader(), patroni.view()
     keys = dcs.read(cluster)
-    busy = ", ".join(other for other in cluster.pg if other != node and _copied(keys, other))
+    busy = ", ".join(other for other in cluster.pg if other != node and _is_copying(keys, other))
     reasons = {
         f"{node} est le primaire : « invoke switchover » d'abord": node == leader,
         f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md": (

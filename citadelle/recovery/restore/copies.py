@@ -1,13 +1,14 @@
-"""Data brought back from the repository by a PostgreSQL of their own, which archives nothing.
+"""Restore a backup into a temporary PostgreSQL that archives nothing.
 
-Beside the cluster it reads the repository's own volumes, and cannot write them; no network leads
-from it to the cluster, nor from the cluster to it. In a PostgreSQL's place it uses that pod's way
-to the repository, on whatever machine that is.
+Beside the cluster, the copy mounts the repository's volumes read-only, and no network connects it
+to the cluster. For an in-place restore, it reaches the repository through the network of the
+PostgreSQL pod that it replaces, on whichever machine that is.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import textwrap
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -27,35 +28,60 @@ from citadelle.model.topology.roles import UID, Role
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.target import Plan
 
-PRIVATE = ("/tmp", "/run/postgresql")  # noqa: S108  # in the container's own memory
-# Where docker/backup/restore.py records how far it is.
+PRIVATE = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the container
+# docker/backup/restore.py records its progress in this folder.
 FOLDER = f"{DATA}/restauration"
 FRESH = f"rm -rf {FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {FOLDER}"
 RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
-# A shutdown checkpoint.
+# The shutdown checkpoint can take a long time.
 STOP_SECONDS = 3600
 LAST_REPLAYED = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp());"
 
+# DROP DATABASE first writes this value into datconnlimit, outside any transaction.
+INVALID = -2
+MARKED = f"""
+SELECT oid, pg_stat_file(format('base/%s/PG_VERSION', oid), true) IS NULL
+FROM pg_database WHERE datconnlimit = {INVALID};
+"""  # noqa: S608  # a constant
+# The last line of the history file gives the replayed timeline and the LSN where it was left.
+HISTORY = """
+SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history');
+"""
+FORK = re.compile(r"^(\d+)\t([0-9A-F]+)/([0-9A-F]+)", re.MULTILINE)
+SEGMENT_BITS = 24
+# The commit comes right after the files are removed, so only a few segments are searched.
+SOUGHT_SEGMENTS = 8
+READ = "read to its end"
+# $1 is a segment and $2 the bin directory. pg_waldump may report an error at the segment's end.
+RECORDS = f"""
+cd {FOLDER}; trap 'rm -f "$1"' EXIT
+pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1" "$PWD/$1" >&2
+LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{READ}" || true
+"""
+END = re.compile(
+    rf"^{READ}$|error: (error in WAL record at|could not find (file|a valid record))", re.MULTILINE
+)
+
 
 class FailedError(CitadelleError):
-    """This restore cannot reach its target: going on with it is of no use."""
+    """The restore cannot reach its recovery target, so resuming it is useless."""
 
 
 @dataclass(frozen=True)
 class Request:
-    """A moment, None for the latest, as it was typed; and the export to read, if any."""
+    """The target time (None for the latest), its text as typed, and the export to read if any."""
 
     to: datetime | None = None
     typed: str = ""
     export: Path | None = None
-    # The database that will take the place of today's.
+    # The database to replace, when only one is restored.
     base: str = ""
-    # The operator's choice; 0: the cluster's.
+    # The timeline chosen by the operator; 0 means the cluster's.
     timeline: int = 0
 
     @property
     def identity(self) -> str:
-        """What « the same command » is: « il y a 10 minutes » then keeps its first meaning."""
+        """The key that identifies a rerun, so that a relative time keeps its first meaning."""
         moment = self.typed or str(self.to or "dernier")
         more = (("from", self.export), ("base", self.base), ("timeline", self.timeline))
         return f'--to "{moment}"' + "".join(f" --{name} {value}" for name, value in more if value)
@@ -63,9 +89,9 @@ class Request:
 
 @dataclass(frozen=True)
 class Copy:
-    """One copy: its container, its data's volume, and the network from which people may enter.
+    """A restored instance: its container, its data volume, and the network that clients use.
 
-    ``pod`` is the PostgreSQL node whose place it takes; none beside the cluster.
+    ``pod`` is the PostgreSQL node that it replaces, and is empty for a copy beside the cluster.
     """
 
     cluster: Cluster
@@ -73,7 +99,7 @@ class Copy:
     volume: str
     network: str = "none"
     pod: str = ""
-    # It reads the temporary repository of an export.
+    # Whether it reads the temporary repository loaded from an export.
     exported: bool = False
 
     @property
@@ -83,7 +109,7 @@ class Copy:
 
     @property
     def image(self) -> str:
-        """Its image, on its machine."""
+        """The PostgreSQL image, on the machine that runs the copy."""
         topology = self.cluster.topology
         return topology.there(images.name(topology, "pg"), self.pod or topology.backup[0])
 
@@ -96,7 +122,7 @@ class Copy:
             mounts=[
                 *(of_pod if self.pod else self.source.read_only),
                 Volume(self.volume, DATA),
-                *(Tmpfs(place, UID[Role.COPY]) for place in PRIVATE),
+                *(Tmpfs(path, UID[Role.COPY]) for path in PRIVATE),
             ],
             shm_mb=self.cluster.settings.pg_shm_mb,
             processes=128,
@@ -104,18 +130,18 @@ class Copy:
         )
 
     def refuse_full(self, size: int, advice: str) -> None:
-        """Raise CitadelleError when its volume has no room for so many bytes."""
+        """Raise CitadelleError if the volume has too little free space for ``size`` bytes."""
         data_volumes.refuse_full(self.image, self.volume, size, advice)
 
     def start(self, plan: Plan, request: str = "", *, fresh: bool = True) -> None:
-        """Start restoring, in a container that outlives this command; not ``fresh``, go on."""
+        """Start the restore in a detached container; unless ``fresh``, keep earlier progress."""
         self._remove("container", self.name)
         if fresh:
             data_volumes.run(self.image, self.volume, FRESH)
-        marks = {"copy": "", "request": request, "plan": json.dumps(plan)}
-        # SIGINT: whoever is connected is cut, the data are left whole.
+        tags = {"copy": "", "request": request, "plan": json.dumps(plan)}
+        # SIGINT is a fast shutdown: it ends the sessions and leaves the data consistent.
         server = replace(
-            self._confined(), stop_signal="SIGINT", labels=labels(self.cluster, **marks)
+            self._confined(), stop_signal="SIGINT", labels=labels(self.cluster, **tags)
         )
         if not self.pod and self.network != "none":
             server = replace(server, ports=[f"127.0.0.1::{self.cluster.settings.pg_port}"])
@@ -124,7 +150,7 @@ class Copy:
         server.detach(self.name, *argv, *closed)
 
     def request(self) -> str | None:
-        """Return what its container was started for; None without one."""
+        """Return the identity of the request that started the container, or None without one."""
         if self.name not in owned(self.cluster, "container", [engine.where(self.name)]):
             return None
         return self._label("request")
@@ -133,7 +159,7 @@ class Copy:
         return engine.containers.get(self.name).labels.get(name, "")
 
     def plan(self) -> Plan:
-        """Return what its container follows."""
+        """Return the restore plan stored in the container's label."""
         return dict(json.loads(self._label("plan")))
 
     def running(self) -> bool:
@@ -141,7 +167,7 @@ class Copy:
         return engine.containers.get(self.name).running
 
     def resume(self) -> None:
-        """Go on with the restore that an earlier command started, unless it runs or has failed."""
+        """Restart the restore of an earlier command, unless it still runs or failed for good."""
         plan = self.plan()
         moment = repository.shown(
             datetime.fromtimestamp(plan["moment"], UTC), self.cluster.settings
@@ -155,16 +181,16 @@ class Copy:
             self.start(plan, self._label("request"), fresh=False)
 
     def wait(self, steps: Steps) -> jobs.Row:
-        """Show how far it is, until PostgreSQL serves data that have reached their target.
+        """Show progress until PostgreSQL has reached the recovery target and accepts queries.
 
         Raises:
-            FailedError: naming what is lacking, and the last moment that can be had.
-            CitadelleError: when it was cut off, and can be resumed.
+            FailedError: naming what is missing, and the latest restorable time.
+            CitadelleError: if the restore was interrupted and can be resumed.
         """
         with jobs.logged(self.name, follow=True) as rows:
             for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
-                with steps.step(title) as tell:
-                    self._refuse_failed(row := jobs.watch(rows, tell, until))
+                with steps.step(title) as report:
+                    self._refuse_failed(row := jobs.watch(rows, report, until))
         return row
 
     def _refuse_failed(self, row: jobs.Row) -> None:
@@ -176,19 +202,19 @@ class Copy:
             raise FailedError(target.failure(reason, row["reached"], self.cluster.settings))
 
     def last_write(self) -> datetime | None:
-        """Return when the last transaction that was replayed had been committed, if one was."""
-        said = self.sql(LAST_REPLAYED).strip()
-        return datetime.fromtimestamp(float(said), UTC) if said else None
+        """Return the commit time of the last replayed transaction, or None without one."""
+        output = self.sql(LAST_REPLAYED).strip()
+        return datetime.fromtimestamp(float(output), UTC) if output else None
 
     def tell_last_write(self) -> None:
-        """Say up to when the data have come back: the repository may not have had more."""
+        """Print the time of the last restored write; the repository may have had no more."""
         if last := self.last_write():
             console.print(
                 f"Dernière écriture revenue : {repository.shown(last, self.cluster.settings)}."
             )
 
     def remove(self) -> None:
-        """Remove it whole; of a PostgreSQL's place, only what it ran in."""
+        """Remove the container; for a copy beside the cluster, its volumes and network too."""
         self._remove("container", self.name)
         if not self.pod:
             self._remove("volume", self.volume)
@@ -203,9 +229,9 @@ class Copy:
     def sql(
         self, sql: str, database: str = "postgres", user: str = "", *, seconds: float = 60
     ) -> str:
-        """Run SQL and return its rows, unaligned, one per line; as the superuser by default.
+        """Run SQL, as the superuser by default, and return its rows unaligned, one per line.
 
-        An application's tables are read as the application: their code runs with its rights.
+        Read an application's tables as its own role: their code runs with the reader's privileges.
         """
         argv = postgres.psql_argv(self.cluster.topology, database=database)
         argv += [f"--username={user}"] if user else []
@@ -213,9 +239,49 @@ class Copy:
         return engine.execute(self.name, *argv, stdin=sql.encode(), seconds=seconds)
 
     def run(self, program: str, *arguments: str, seconds: float = 60) -> str:
-        """Run a program on the data, as their owner, while no PostgreSQL does."""
+        """Run a program on the data volume, as its owner, in a separate container."""
         return self._confined().run(program, *arguments, seconds=seconds)
 
     def stop(self) -> None:
         """Stop PostgreSQL cleanly."""
         engine.containers.stop(self.name, grace=STOP_SECONDS)
+
+
+def bring_back(copy: Copy, steps: Steps) -> None:
+    """If the copy has a half-dropped database, replay again and stop just before its removal.
+
+    Replay stops at the first commit after the target. On a quiet cluster that commit is the DROP's
+    own, and the files are removed before it (dropdb, in PostgreSQL's dbcommands.c).
+    """
+    for oid, gone in _half_dropped(copy):
+        if gone and "lsn" not in copy.plan() and (lsn := _lsn_before_drop(copy, oid)):
+            console.print("Le rejeu a atteint un DROP DATABASE : il reprend, jusqu'avant lui.")
+            copy.start(copy.plan() | {"lsn": lsn}, copy.request() or "", fresh=False)
+            copy.wait(steps)
+    for oid, gone in _half_dropped(copy):
+        if not gone:
+            copy.sql(f"UPDATE pg_database SET datconnlimit = -1 WHERE oid = {oid};")  # noqa: S608  # a number
+
+
+def _half_dropped(copy: Copy) -> list[tuple[int, bool]]:
+    """Return the OID of each database whose DROP has begun, and whether its files are gone."""
+    rows = (row.split("|") for row in copy.sql(MARKED).split())
+    return [(int(oid), gone == "t") for oid, gone in rows]
+
+
+def _lsn_before_drop(copy: Copy, oid: int) -> str | None:
+    """Return the position of the last record before the one that removes a database's files."""
+    timeline, high, low = FORK.findall(copy.sql(HISTORY))[-1]
+    last, plan = (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS, copy.plan()
+    programs = f"/usr/lib/postgresql/{plan['version']}/bin"
+    for number in range(last, plan["consistent"] - 1, -1)[:SOUGHT_SEGMENTS]:
+        segment = f"{int(timeline):08X}{number // 256:08X}{number % 256:08X}"
+        output = engine.execute(copy.name, "sh", "-euc", RECORDS, "sh", segment, programs)
+        if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", output):
+            return found[1]
+        if not END.search(output):
+            raise CitadelleError(
+                f"Le rejeu a atteint un DROP DATABASE, et le segment {segment} n'a pas pu être lu "
+                f"({output.strip()[-200:]}). Relancez la restauration, vers un instant antérieur."
+            )
+    return None  # this DROP was interrupted long before the target

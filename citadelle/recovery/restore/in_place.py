@@ -1,6 +1,6 @@
-"""The cluster's data replaced by those of a past moment; what was there is kept.
+"""Restore the whole cluster in place to a point in time (PITR), keeping the former data.
 
-Also « everything burnt »: from the repository, ``.env`` and the certificates alone.
+This also recovers from a total loss, given only the repository, ``.env`` and the certificates.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from citadelle.machines.data_volumes import DATA, OWN, PGDATA, refuse_full, with
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import dr_state, maintenance_state, restore_state
 from citadelle.observe.operations.restore_state import CANCELLING, RESTORING, SETTLED
-from citadelle.recovery.restore import dropped, target
+from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import Copy, FailedError, Request
 from citadelle.recovery.restore.target import Plan
 
-# The name says how far it is: data put aside by a restoration under way are never overwritten when
-# it is taken up again, and never taken for those of one that has ended.
+# The folder's name records the stage. Resuming an unfinished restore never overwrites the data that
+# it set aside, and never mistakes them for those of a finished restore.
 PENDING, FORMER = f"{DATA}/restauration-en-cours", f"{DATA}/avant-restauration"
 PUT_ASIDE = f"""
 if [ ! -e {PENDING} ]; then
   if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
 fi
 """
-# Bytes that an interrupted restore has already taken.
+# Prints how many bytes an interrupted restore has already written.
 TAKEN = f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
 PUT_BACK = f"""
 if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {OWN}; fi
 if [ -e {PGDATA}/standby.signal ]; then echo replica
 elif [ -e {PGDATA}/PG_VERSION ]; then echo primary; fi
 """
-# A replica starts from nothing: its copy comes from the primary.
+# A replica starts empty and copies the primary.
 EMPTY = f"rm -rf {PGDATA}"
 ENDED = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
-# The new timeline must be in the repository before anybody chooses another one of the same number;
-# and nothing of the restoration may wait for a replica that copies these data.
+# Queue the new timeline's history for archiving, so that no other timeline takes its number. Clear
+# the recovery settings, which a replica would otherwise inherit with its copy of the data.
 SETTLE = f"""
 cd {PGDATA}
 newest=$(ls pg_wal/*.history | tail -n 1)
@@ -54,7 +54,7 @@ touch "pg_wal/archive_status/$(basename "$newest").ready"
 
 
 def copy_of(cluster: Cluster) -> Copy:
-    """Return what restores the data of the next primary, in its pod."""
+    """Return the instance that restores the next primary's data, inside that node's pod."""
     topology = cluster.topology
     node = restore_state.node(cluster)
     name, own = topology.container(f"{node}-restore"), f"{cluster.name}_data-{node}"
@@ -62,12 +62,12 @@ def copy_of(cluster: Cluster) -> Copy:
 
 
 def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
-    """Go back to a moment, or attach to that restore; replicas follow.
+    """Restore to a point in time, or attach to the same restore in progress; replicas follow.
 
     Raises:
-        CitadelleError: before anything is touched when the moment is known to be out of reach, the
-            disk is too small for both, or data put aside by another restoration are still there;
-            with today's data serving again when the replay does not reach it.
+        CitadelleError: before any change, if the target is known to be unreachable, the disk cannot
+            hold both data sets, or another restore's former data are still there. If the replay
+            misses the target, it is raised once the former data serve again.
     """
     backups.require(cluster.topology)
     dr_state.refuse(cluster.home, "Restaurer")
@@ -80,13 +80,13 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
     record = restore_state.read(cluster)
     if record == (SETTLED, request.identity):
         bootstrap.prepare(cluster, steps)
-        _serve(copy, steps, resumed=True)
+        _start_primary(copy, steps, resumed=True)
         return
     if record.stage in (SETTLED, CANCELLING):
         restore_state.refuse(cluster)
     _restore(copy, request, confirm, steps)
-    _settle(copy, request, steps)
-    _serve(copy, steps)
+    _finalize(copy, request, steps)
+    _start_primary(copy, steps)
 
 
 def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
@@ -102,7 +102,7 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
         _start(copy, request, plan, steps)
     try:
         copy.wait(steps)
-        dropped.bring_back(copy, steps)
+        copies.bring_back(copy, steps)
     except FailedError as error:
         try:
             after = cancel(cluster, steps)
@@ -112,21 +112,21 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
 
 
 def _connected(copy: Copy) -> bool:
-    """Tell whether it runs in its pod's network, and not in one that was replaced since."""
-    holder = containers.inspected(copy.cluster).get(f"{copy.pod}-net")
+    """Tell whether the copy runs in its pod's current network, not in one since replaced."""
+    pause = containers.inspected(copy.cluster).get(f"{copy.pod}-net")
     own = engine.containers.get(copy.name)
-    return bool(holder and holder.running and own.running and holder.started < own.started)
+    return bool(pause and pause.running and own.running and pause.started < own.started)
 
 
 def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
-    """Return what will be done; no container of the cluster is touched."""
+    """Check the request and return the restore plan, without touching the cluster's containers."""
     cluster = copy.cluster
     if request.export:
         export.load(copy.source, request.export, steps)
     delivery.create_volumes(cluster)
     if Patroni(cluster).leader():
-        # Of one that was cut short once its primary served: never taken for those of this one.
-        _end(cluster)
+        # Close an earlier restore interrupted after its primary started, to keep its data distinct.
+        _keep_former(cluster)
     if former(cluster):
         raise CitadelleError(
             "Une restauration a déjà eu lieu, et les données d'avant sont encore là : « invoke "
@@ -153,7 +153,7 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
             )
         branch = request.timeline or (copy.source.leader() if archiving else 0)
         bootstrap.stop_postgres(cluster)
-        if request.to is None:  # with what was written since the question
+        if request.to is None:  # plan again, to include the writes made since the prompt
             try:
                 plan = target.plan(copy.source, timeline=branch)
             except CitadelleError as error:
@@ -165,11 +165,11 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
         copy.start(plan, request.identity)
 
 
-def _settle(copy: Copy, request: Request, steps: Steps) -> None:
+def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
     cluster = copy.cluster
     copy.tell_last_write()
     with steps.step("Comptes du cluster, arrêt propre"):
-        # The passwords were those of then: Patroni would not get in.
+        # The restored passwords may be outdated, and Patroni could not log in.
         accounts.ensure_roles(cluster.topology, copy.sql)
         copy.stop()
         copy.run("sh", "-euc", SETTLE)
@@ -177,7 +177,7 @@ def _settle(copy: Copy, request: Request, steps: Steps) -> None:
         restore_state.write(cluster, SETTLED, request.identity)
 
 
-def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
+def _start_primary(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
     cluster = copy.cluster
     with steps.step(f"{copy.pod} : primaire"):
         copy.remove()
@@ -185,15 +185,15 @@ def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
             bootstrap.start_primary(cluster, copy.pod)
         except CitadelleError as error:
             bootstrap.stop_postgres(cluster)
-            if resumed:  # it may have served meanwhile: both data are kept
-                _end(cluster)
+            if resumed:  # it may have accepted writes, so both data sets are kept
+                _keep_former(cluster)
                 restore_state.write(cluster, "")
                 raise
             restore_state.write(cluster, RESTORING, restore_state.read(cluster).request)
             advice = "Demandez un autre moment, ou « invoke restore.cancel »."
             raise CitadelleError(f"{error}\n{advice}") from None
-        # From now on it may be written to: another restoration would have to keep that too.
-        _end(cluster)
+        # The primary now accepts writes, which a later restore would have to keep too.
+        _keep_former(cluster)
         restore_state.write(cluster, "")
     console.print(
         "Le primaire sert. Interrompue désormais, elle se termine par « invoke up backup »."
@@ -213,10 +213,10 @@ def _complete(cluster: Cluster, steps: Steps) -> None:
 
 
 def cancel(cluster: Cluster, steps: Steps) -> str:
-    """Give up an unfinished restore, and serve the data of before; return what happened, in French.
+    """Abandon an unfinished restore and serve the former data; return a French summary.
 
     Raises:
-        CitadelleError: when there is none, or a primary serves: it may have been written to.
+        CitadelleError: if there is no such restore, or a primary runs and may have new writes.
     """
     copy = copy_of(cluster)
     if (
@@ -232,21 +232,21 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
     if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:
-        # It stopped last: a replica that came first could lack its last commits.
+        # Start the former primary first: it stopped last, and a replica may lack its last commits.
         bootstrap.prepare(cluster, steps)
         bootstrap.start_primary(cluster, primaries[0])
     steps.durations += bootstrap.up(cluster).durations
     return "Le cluster sert de nouveau ses données d'avant la restauration."
 
 
-def _end(cluster: Cluster) -> None:
-    """Keep what was put aside until it is forgotten."""
+def _keep_former(cluster: Cluster) -> None:
+    """Rename the data that were set aside, to keep them until `restore.forget`."""
     for node in cluster.pg:
         within(cluster, node, ENDED)
 
 
 def _refuse_full(cluster: Cluster, size: int) -> None:
-    """Raise CitadelleError when today's data and those of then do not fit beside each other."""
+    """Raise CitadelleError unless the current and the restored data fit side by side."""
     advice = (
         "Les données d'aujourd'hui y restent : faites de la place, ou retrouvez celles d'alors à "
         "côté (--aside)."
@@ -258,13 +258,13 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
 
 
 def former(cluster: Cluster) -> list[str]:
-    """Return the nodes that still have the data of before a restoration."""
+    """Return the nodes that still keep the data from before a restore."""
     script = f"if [ -e {FORMER} ]; then echo yes; fi"
     return [node for node in cluster.pg if within(cluster, node, script).strip()]
 
 
 def forget_former(cluster: Cluster) -> None:
-    """Delete the data of before the last restoration."""
+    """Delete the data from before the last restore."""
     for node in former(cluster):
         within(cluster, node, f"rm -rf {FORMER}")
         console.print(f"{node} : données d'avant la restauration supprimées.")

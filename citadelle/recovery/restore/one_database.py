@@ -1,7 +1,8 @@
-"""One database goes back to a past moment while the others serve; its former state is kept.
+"""Restore one database to a point in time while the others keep serving.
 
-A copy is restored aside, the database is carried from it to the primary under another name, then
-the names are swapped. The copy goes last: its volume records how far this is.
+A copy of the cluster is restored aside, and the database is loaded from it into the primary under a
+staging name. One transaction then swaps the names, and the replaced database is kept, closed to
+connections. The copy is removed last, because its volume records the progress.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from citadelle.recovery.restore.copies import FOLDER, Copy, Request
 from citadelle.recovery.restore.swap import Swap
 from citadelle.recovery.restore.target import Plan
 
-# No pg_hba.conf line names it; it only ever has what the repository has.
+# No hba rule names the staging database, and it only ever holds data that the repository has.
 STAGING = "citadelle_restore"
-# The oid of the database that was carried whole; the jobs of its pg_cron.
+# These files hold the OID of the fully loaded staging database, and its pg_cron jobs.
 CARRIED, JOBS = f"{FOLDER}/carried", f"{FOLDER}/cron"
 WRITE = 'cat > "$1.new"; sync "$1.new"; mv "$1.new" "$1"'
 HAS_CRON = "SELECT true FROM pg_extension WHERE extname = 'pg_cron';"
@@ -42,27 +43,27 @@ INSERT INTO cron.job SELECT * FROM jsonb_populate_recordset(NULL::cron.job, {})
 ON CONFLICT DO NOTHING;
 SELECT setval('cron.jobid_seq', max(jobid)) FROM cron.job;
 """
-# The moment, as it is shown, and the logical slots that stay behind; it may raise.
+# Takes the displayed target time and the logical slots that will be left behind; it may raise.
 Confirm = Callable[[str, list[str]], None]
 
 
 def of(cluster: Cluster, name: str) -> Swap:
-    """Return the swap of a declared database, on the primary."""
+    """Return the `Swap` of a declared database, on the current primary."""
     leader = Patroni(cluster).require_leader()
     return Swap(cluster.topology, leader, cluster.settings.catalog.database(name))
 
 
 def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> None:
-    """Bring ``request.base`` back, or finish doing so; the caller then drops the copy.
+    """Restore ``request.base``, or finish an interrupted run; the caller then drops the copy.
 
     Raises:
-        CitadelleError: with the cause; until the swap, the database serves as it did.
+        CitadelleError: with the cause. Until the swap, the database serves unchanged.
     """
     copy = replace(side_copy.copy_of(cluster), exported=bool(request.export))
     swap = of(cluster, request.base)
     oid = int(_read(copy, CARRIED) or 0) if copy.request() == request.identity else 0
     if oid != swap_.outside(swap.ask, request.base).get("oid"):
-        _refuse(swap)
+        _require_restorable(swap)
         slots = swap.today().get("slots", [])
 
         def agreed(plan: Plan) -> None:
@@ -71,27 +72,27 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
 
         side_copy.bring(cluster, request, steps, agreed)
         side_copy.require(cluster, request, request.base)
-        # Hours may have passed, and the primary changed.
+        # Hours may have passed, and the primary may have changed.
         if oid != swap_.outside(of(cluster, request.base).ask, STAGING).get("oid"):
-            oid = _carry(copy, request.base, steps)
+            oid = _load_staging(copy, request.base, steps)
         with steps.step("Sessions coupées, noms échangés"):
             of(cluster, request.base).run(STAGING, swap_.outside(copy.sql, request.base))
     else:
         then = repository.shown(
             datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
         )
-        said = (
+        message = (
             f"« {request.base} » est déjà revenue au {then}, par une commande interrompue. "
             "Celle-ci ne fait que la finir : relancez-la ensuite pour une nouvelle restauration."
         )
-        console.print(f"[yellow]⚠[/] {plain(said)}", soft_wrap=True)
+        console.print(f"[yellow]⚠[/] {plain(message)}", soft_wrap=True)
     with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
         swap = of(cluster, request.base)
         swap.settle(oid)
-        _schedule(swap, _read(copy, JOBS))
+        _restore_cron_jobs(swap, _read(copy, JOBS))
 
 
-def _refuse(swap: Swap) -> None:
+def _require_restorable(swap: Swap) -> None:
     name, found = swap.database.name, declared.look(swap.topology, swap.leader)
     if (DATABASE, name) not in found.applied:
         raise CitadelleError(f"« {name} » n'est pas encore en service : d'abord « invoke up ».")
@@ -102,17 +103,19 @@ def _refuse(swap: Swap) -> None:
         )
 
 
-def _carry(copy: Copy, name: str, steps: Steps) -> int:
-    """Make the database `STAGING` as the copy has this one; return its oid."""
+def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
+    """Load the database from the copy into `STAGING` on the primary, and return its OID."""
     cluster, s = copy.cluster, copy.cluster.settings
     drop_staging(cluster)
-    # pg_cron can only be created in the database that bears the name: it comes after the swap.
+    # pg_cron can only be created in the database that its setting names, so it waits for the swap.
     if copy.sql(HAS_CRON, name).strip():
         _write(copy, JOBS, copy.sql(READ_JOBS, name))
         copy.sql("DROP EXTENSION pg_cron;", name)
     source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
-    with steps.step("Base recopiée dans le cluster, et vérifiée") as tell:
-        done = transfer.copy(cluster, source, replace(s.catalog.database(name), name=STAGING), tell)
+    with steps.step("Base recopiée dans le cluster, et vérifiée") as report:
+        done = transfer.copy(
+            cluster, source, replace(s.catalog.database(name), name=STAGING), report
+        )
     counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
     console.print(plain(" ".join((counts, *done.notes))))
     console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
@@ -121,8 +124,8 @@ def _carry(copy: Copy, name: str, steps: Steps) -> int:
     return oid
 
 
-def _schedule(swap: Swap, jobs: str) -> None:
-    """Give pg_cron the jobs that it had."""
+def _restore_cron_jobs(swap: Swap, jobs: str) -> None:
+    """Recreate the pg_cron jobs that the restored database had."""
     if not json.loads(jobs or "[]"):
         return
     name = swap.database.name
@@ -133,10 +136,10 @@ def _schedule(swap: Swap, jobs: str) -> None:
 
 
 def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None]) -> Swap:
-    """Give a former state its name again, keeping today's in turn; ``confirm`` gets that name.
+    """Swap a kept database back in, keeping the current one; ``confirm`` gets the live name.
 
     Raises:
-        CitadelleError: when it is no former state of a declared database.
+        CitadelleError: if ``kept`` is not a kept state of a declared database.
     """
     name = next((name for name in cluster.settings.databases if swap_.is_kept(kept, name)), "")
     if not name:
@@ -145,7 +148,7 @@ def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None])
         )
     swap = of(cluster, name)
     if not (then := swap_.outside(swap.ask, kept)):
-        # It may be this very command, cut short after its swap.
+        # An earlier run of this command may have been interrupted after its swap.
         if today := swap_.outside(swap.ask, name):
             swap.settle(today["oid"])
         left = ", ".join(swap.kept()) or "aucun"
@@ -157,7 +160,7 @@ def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None])
 
 
 def drop_staging(cluster: Cluster) -> None:
-    """Remove the database that an unfinished restore has carried, if there is a primary."""
+    """Drop the staging database of an unfinished restore, if there is a primary."""
     if leader := Patroni(cluster).leader():
         sql = f"DROP DATABASE IF EXISTS {STAGING} WITH (FORCE);"
         run_sql(cluster.topology, leader, sql, seconds=CHECKPOINT_SECONDS)

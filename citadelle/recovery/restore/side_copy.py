@@ -1,4 +1,4 @@
-"""A copy of the data as they were, beside a cluster that goes on: « someone deleted a table »."""
+"""Restore a point-in-time copy beside the running cluster, for example to recover a table."""
 
 from __future__ import annotations
 
@@ -18,21 +18,22 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
-from citadelle.recovery.restore import dropped, target
+from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import FOLDER, Copy, FailedError, Request
 from citadelle.recovery.restore.target import Plan
 
 DELIVERED = f"{FOLDER}/delivered"
-# After a refused table: days later, « hier 18 h » means another moment.
+# This file marks a failed table restore. The copy is then reused for one hour only, because a
+# relative time such as « hier 18 h » changes its meaning.
 SEEN = f"{FOLDER}/seen"
-# The password's line first. A dump that is cut short has no COMMIT.
+# The script first passes the password line through. A truncated dump gets no COMMIT.
 WHOLE = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
-# Without one, psql looks in the tools' pgpass.
+# With an empty password, psql uses the toolbox's pgpass file.
 WITH_PASSWORD = 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"'  # noqa: S105  # a script
 
 
 def copy_of(cluster: Cluster) -> Copy:
-    """Return the copy beside a cluster, whether there is one or not."""
+    """Return the handle of the side copy, whether or not it exists."""
     topology = cluster.topology
     name = f"{topology.backup[0]}-{COPY}"
     there = topology.there(f"{cluster.name}_{name}", name)
@@ -40,7 +41,7 @@ def copy_of(cluster: Cluster) -> Copy:
 
 
 def exists(cluster: Cluster) -> bool:
-    """Tell whether there is a copy already, or what an interrupted command left of one."""
+    """Tell whether a side copy exists, even a partial one left by an interrupted command."""
     volume = copy_of(cluster).volume
     return volume in owned(cluster, "volume", [engine.where(volume)])
 
@@ -51,12 +52,12 @@ def bring(
     steps: Steps,
     agreed: Callable[[Plan], None] = lambda _: None,
 ) -> int:
-    """Restore a moment beside the cluster, or attach to that restore; return its port there.
+    """Restore a side copy, or attach to the same restore in progress; return its published port.
 
-    ``agreed`` sees the plan first, and may raise.
+    ``agreed`` is called with the plan first, and may raise.
 
     Raises:
-        CitadelleError: when the moment cannot be reached; no copy is left then.
+        CitadelleError: if the target cannot be reached; the copy is then removed.
     """
     backups.require(cluster.topology)
     copy = replace(copy_of(cluster), exported=bool(request.export))
@@ -71,12 +72,12 @@ def bring(
             export.load(copy.source, request.export, steps)
         try:
             _start(copy, request, steps, agreed)
-        except BaseException:  # without its container, nothing could attach to it
+        except BaseException:  # a rerun could not attach to a copy without a container
             drop(cluster)
             raise
     try:
         copy.wait(steps)
-        dropped.bring_back(copy, steps)
+        copies.bring_back(copy, steps)
     except FailedError as error:
         drop(cluster)
         raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
@@ -92,7 +93,7 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
         if not request.export:
             target.archive_all(cluster, request.to)
         plan = target.plan(copy.source, request.to, timeline=request.timeline)
-        # The images of a version have Debian's too.
+        # The images of any major version also contain Debian's default version.
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
     agreed(plan)
@@ -103,9 +104,9 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
 
 
 def require(cluster: Cluster, request: Request, database: str) -> None:
-    """Raise CitadelleError, and drop the copy, unless it has this database."""
+    """Drop the copy and raise CitadelleError unless the copy has this database."""
     copy = replace(copy_of(cluster), exported=bool(request.export))
-    whole = f"datname = {literal(database)} AND datconnlimit <> {dropped.INVALID}"
+    whole = f"datname = {literal(database)} AND datconnlimit <> {copies.INVALID}"
     if not copy.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
         drop(cluster)
         raise CitadelleError(
@@ -116,7 +117,7 @@ def require(cluster: Cluster, request: Request, database: str) -> None:
 
 
 def deliver(cluster: Cluster, steps: Steps) -> None:
-    """Hand the copy over to people: from now on, it is no restore to attach to."""
+    """Hand the copy over to its users; a later restore command no longer attaches to it."""
     copy = copy_of(cluster)
     try:
         collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
@@ -126,38 +127,37 @@ def deliver(cluster: Cluster, steps: Steps) -> None:
 
 
 def _delivered(copy: Copy) -> bool:
-    # Neither file exists while it is being restored.
+    # Neither file exists while the restore is in progress.
     return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {SEEN} -mmin +60 || true"))
 
 
 def port(cluster: Cluster) -> int:
-    """Return the port of this machine on which the copy is found."""
+    """Return the port on which the copy is published, on its own machine."""
     for published in engine.containers.get(copy_of(cluster).name).ports:
         return int(published.number)
     raise CitadelleError("La copie restaurée est arrêtée : relancez la même commande.")
 
 
 def drop(cluster: Cluster) -> None:
-    """Remove the copy and its data; what an interrupted command left of it too."""
+    """Remove the copy and its data, including the leftovers of an interrupted command."""
     replace(copy_of(cluster), exported=True).remove()
 
 
 def take_back(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
-    """Put a table of the copy into the cluster, as its application, in one transaction.
+    """Load a table from the copy into the cluster in one transaction, as the database's owner.
 
-    ``password`` is that of the database's owner; APP_USER needs none.
+    ``password`` is the owner's; APP_USER needs none.
 
     Raises:
-        CitadelleError: with PostgreSQL's reason, when it is there already among others; nothing
-            was changed then.
+        CitadelleError: with PostgreSQL's reason, such as an existing table; nothing is changed.
     """
     s = cluster.settings
     owner = s.databases[database := show.declared(s, database)]
-    # It may have had no password yet.
+    # At the target time, the role may not have been allowed to log in yet.
     copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
     dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={owner}"]
     dump += [f"--table={table}", f"--dbname=dbname={conninfo(database)}"]
-    # The table's name is in UTF-8; the bytes of SQL_ASCII stay what they are.
+    # Dump in UTF-8, like the table's name, except for SQL_ASCII, whose bytes must not change.
     raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
     dump += [] if raw else ["--encoding=UTF8"]
     psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
@@ -172,15 +172,15 @@ def take_back(cluster: Cluster, table: str, database: str = "", password: str = 
             source.stdin.close()
         taken = subprocess.run(into, stdin=source.stdout, capture_output=True, check=False)
         if source.stdout:
-            # What psql has not read, nobody will: the dump must not wait for it.
+            # Close the pipe, so that pg_dump does not block on output that psql will never read.
             source.stdout.close()
-        missing = source.stderr.read().decode(errors="replace") if source.stderr else ""
+        dump_errors = source.stderr.read().decode(errors="replace") if source.stderr else ""
     if source.returncode or taken.returncode:
         engine.execute(copy_of(cluster).name, "touch", SEEN)
-        refused = taken.stderr.decode(errors="replace")
-        said = (refused if taken.returncode else missing).strip().splitlines()
+        load_errors = taken.stderr.decode(errors="replace")
+        lines = (load_errors if taken.returncode else dump_errors).strip().splitlines()
         raise CitadelleError(
-            f"{table} n'est pas revenue : {said[-1] if said else 'sans raison'}\nLa copie "
+            f"{table} n'est pas revenue : {lines[-1] if lines else 'sans raison'}\nLa copie "
             f"restaurée reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande la "
             "réutilise pendant une heure ; « invoke restore.drop » la supprime."
         )

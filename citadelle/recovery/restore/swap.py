@@ -1,4 +1,4 @@
-"""One database takes the name of another, in one transaction; the other is kept, closed."""
+"""Give one database the name of another in one transaction, and keep the replaced one closed."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from citadelle.model.parsing.variables import READER
 from citadelle.model.topology import Topology
 
 KEPT = re.compile(r"_avant_\d{8}_\d{6}$")
-# What pg_dump leaves out, because the cluster has it and not the database: who enters, and with
-# which settings. A null role is everybody.
+# pg_dump omits these properties because they belong to the cluster rather than to the database:
+# privileges, settings, slots. A null role means every role.
 OUTSIDE = """
 SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
   'comment', shobj_description(d.oid, 'pg_database'),
@@ -39,34 +39,34 @@ FROM pg_database d WHERE datname = {};
 """
 Outside = dict[str, Any]
 NAME = "citadelle swap"
-# RENAME locks new sessions out, then gives the others five seconds to leave. So no state exists in
-# which the database is closed and an interrupted command would have to open it again.
+# RENAME blocks new sessions, then waits five seconds for the others to end. The database thus never
+# has to be closed first, and an interrupted command leaves nothing to reopen.
 LOCKED_OUT = f"""
 SELECT count(pg_terminate_backend(a.pid)) FROM pg_stat_activity a
 JOIN pg_locks l ON (l.classid, l.objid) = ('pg_database'::regclass, a.datid)
 JOIN pg_stat_activity renamer ON renamer.pid = l.pid AND renamer.application_name = '{NAME}'
 WHERE l.mode = 'AccessExclusiveLock' AND l.granted AND renamer.usename = current_user;
-"""  # noqa: S608  # ours
+"""  # noqa: S608  # built from constants
 TRIES, LOOK_SECONDS = 3, 0.2
-# A standby whose replay does not move for so long is stuck.
+# A standby whose replay does not advance for this long is considered stuck.
 STALLED_SECONDS = 60
 NAMES = "SELECT jsonb_object_agg(datname, oid::int8) FROM pg_database;"
 STAYED = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
 
 
 def outside(ask: Callable[[str], str], name: str) -> Outside:
-    """Return what a server has about a database; nothing when it has none of this name."""
+    """Return a database's cluster-level properties, or an empty dict if it does not exist."""
     return dict(json.loads(ask(OUTSIDE.format(literal(name))).strip() or "{}"))
 
 
 def is_kept(name: str, of: str) -> bool:
-    """Tell whether a name is that of a former state of a database."""
+    """Tell whether ``name`` is a kept former state of the database ``of``."""
     return bool((end := KEPT.search(name)) and name == suffixed(of, end[0]))
 
 
 @dataclass(frozen=True)
 class Swap:
-    """The declared database whose name is taken; ``leader`` is the primary."""
+    """The replacement of one declared database by another; ``leader`` is the primary."""
 
     topology: Topology
     leader: str
@@ -78,7 +78,7 @@ class Swap:
         return run_sql(self.topology, self.leader, sql, database=database, seconds=seconds)
 
     def today(self) -> Outside:
-        """Return what the cluster has about it; CitadelleError when it cannot change its name."""
+        """Return the live database's properties; raise CitadelleError if it cannot be renamed."""
         found, name = outside(self.ask, self.database.name), self.database.name
         if found.get("prepared"):
             raise CitadelleError(
@@ -92,18 +92,18 @@ class Swap:
         return found
 
     def kept(self) -> dict[str, int]:
-        """Return the oid of each of its former states, the oldest first."""
+        """Return the OID of each kept former state by name, oldest first."""
         found = json.loads(self.ask(NAMES))
         return {name: found[name] for name in sorted(found) if is_kept(name, self.database.name)}
 
     def run(self, other: str, then: Outside) -> None:
-        """Give its name to ``other``, with today's accesses; with those of ``then`` if it vanished.
+        """Rename ``other`` to the live name, with the current privileges or else those of ``then``.
 
         Raises:
-            CitadelleError: with PostgreSQL's reason; the database serves as before.
+            CitadelleError: with PostgreSQL's reason; the database then serves as before.
         """
         today, name = self.today(), self.database.name
-        # Half dropped, it may have lost them already.
+        # A half-dropped database may already have lost its privileges.
         accesses = today if today and today["limit"] >= -1 else then
         found = declared.look(self.topology, self.leader)
         self._prepare(other, accesses, found)
@@ -112,13 +112,13 @@ class Swap:
             now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
             kept = identifier(suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
             sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
-            # Not ALLOW_CONNECTIONS: pg_upgrade refuses a database that it cannot enter.
+            # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
             sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is today else ""
         sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
-        self._renamed(sql + "".join(self._accesses(accesses, found)) + "COMMIT;")
+        self._renamed(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
 
     def _prepare(self, other: str, accesses: Outside, found: state.State) -> None:
-        """Before anybody enters: today's traced tables, and the profiles given since."""
+        """Apply the current audited tables and role profiles before any client can connect."""
         s, one = self.topology.settings, self.database
         there = Database(other, one.owner, audited=one.audited)
         sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
@@ -129,8 +129,8 @@ class Swap:
             sql += declared.granted(one.owner, role, roles[role])
         self.ask(sql, other)
 
-    def _accesses(self, wanted: Outside, found: state.State) -> Iterator[str]:
-        """Yield SQL after which the database of this name has these, for the roles that exist."""
+    def _access_sql(self, wanted: Outside, found: state.State) -> Iterator[str]:
+        """Yield the SQL that sets these privileges and settings, for the roles that exist."""
         name = identifier(self.database.name)
         yield (
             "SELECT format('REVOKE ALL ON DATABASE %I FROM %s CASCADE', datname, grantee::regrole) "  # noqa: S608  # literals
@@ -143,11 +143,11 @@ class Swap:
             f"ALTER DATABASE {name} CONNECTION LIMIT {max(wanted['limit'], -1)};\n"
             f"COMMENT ON DATABASE {name} IS {literal(wanted['comment'] or '')};\n"
         )
-        for role, right, passes in wanted["grants"]:
+        for role, right, grantable in wanted["grants"]:
             if role in found.roles:
-                option = " WITH GRANT OPTION" if passes else ""
+                option = " WITH GRANT OPTION" if grantable else ""
                 yield f"GRANT {right} ON DATABASE {name} TO {identifier(role)}{option};\n"
-        # Roles that were declared after a database vanished.
+        # Include the roles that were declared after the database was dropped.
         acting = [
             (role, f"role={owner}")
             for (_, role), spec in found.applied.items()
@@ -158,16 +158,16 @@ class Swap:
             key, _, value = setting.partition("=")
             if role is None or role in found.roles:
                 values = ", ".join(map(literal, unlisted(value) if key in LISTS else [value]))
-                who = identifier(role) if role else "ALL"
-                yield f"ALTER ROLE {who} IN DATABASE {name} SET {identifier(key)} = {values};\n"
+                grantee = identifier(role) if role else "ALL"
+                yield f"ALTER ROLE {grantee} IN DATABASE {name} SET {identifier(key)} = {values};\n"
 
     def _renamed(self, sql: str) -> None:
-        """Run the transaction, and meanwhile end the sessions that it waits for."""
+        """Run the rename transaction while terminating the sessions that it waits for."""
         with ThreadPoolExecutor(1) as pool:
             for left in reversed(range(TRIES)):
                 renaming = pool.submit(self.ask, sql)
                 while not renaming.done():
-                    with suppress(CitadelleError):  # the transaction's own end is what counts
+                    with suppress(CitadelleError):  # only the transaction's result matters
                         self.ask(LOCKED_OUT)
                     wait([renaming], LOOK_SECONDS)
                 if not (left and "other session" in str(renaming.exception())):
@@ -175,7 +175,7 @@ class Swap:
                     return
 
     def settle(self, oid: int) -> None:
-        """Once database ``oid`` has the name: leave nobody in the former, apply databases.yml."""
+        """After the swap, apply databases.yml and end the standby sessions on kept databases."""
         if outside(self.ask, self.database.name).get("oid") != oid:
             raise CitadelleError(f"« {self.database.name} » n'a pas été remplacée : relancez.")
         declared.again(self.topology, self.leader, self.database)
@@ -184,18 +184,18 @@ class Swap:
             try:
                 run_sql(self.topology, node, NAMES)
             except CitadelleError:
-                said = f"{node} ne répond pas : une session restée là lirait l'état d'avant."
-                console.print(f"[yellow]⚠[/] {plain(said)}")
+                text = f"{node} ne répond pas : une session restée là lirait l'état d'avant."
+                console.print(f"[yellow]⚠[/] {plain(text)}")
                 continue
-            self._replayed(node, oid)
+            self._wait_replayed(node, oid)
             run_sql(self.topology, node, "".join(map(STAYED.format, kept)))
 
-    def _replayed(self, node: str, oid: int) -> None:
-        """A standby replays a rename without ending anybody: its readers would stay in the past."""
+    def _wait_replayed(self, node: str, oid: int) -> None:
+        """Wait until a standby has replayed the rename, which by itself ends no session there."""
 
         def missing() -> str | None:
-            said = run_sql(self.topology, node, f"SELECT pg_last_wal_replay_lsn(); {NAMES}")
-            position, _, names = said.partition("\n")
+            text = run_sql(self.topology, node, f"SELECT pg_last_wal_replay_lsn(); {NAMES}")
+            position, _, names = text.partition("\n")
             return None if json.loads(names).get(self.database.name) == oid else f"à {position}"
 
         advice = "Ses lecteurs voient encore l'état d'avant : « invoke status », puis relancez."

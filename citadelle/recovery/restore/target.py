@@ -1,4 +1,4 @@
-"""From the moment that an operator asks for to a plan that can reach it, or to why none can."""
+"""Turn a recovery target into a restore plan, or explain why the target is unreachable."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 
-# docker/backup/restore_plan.py makes it, docker/backup/restore.py follows it.
+# docker/backup/restore_plan.py builds the plan, and docker/backup/restore.py runs it.
 Plan = dict[str, Any]
-# When the oldest segment that waits was left.
+# Returns when the oldest segment still waiting to be archived was completed.
 WAITING = """
 SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';
 """
-# Between the clock of a commit and the date of its segment's file; the replay decides.
+# This tolerates the gap between a commit's time and its segment's file date; the replay decides.
 SLACK = timedelta(seconds=2)
 
 
 def archive_all(cluster: Cluster, to: datetime | None) -> bool:
-    """Have the primary, if there is one, send what the repository lacks; tell whether it did.
+    """Make the primary, if any, archive all its pending WAL; return whether it did.
 
     Raises:
-        CitadelleError: when it cannot, and the moment is in what still waits.
+        CitadelleError: if archiving fails and the target lies in the unarchived WAL.
     """
     if not (leader := Patroni(cluster).leader()):
-        _warn_of_kept(cluster)
+        _warn_of_unarchived(cluster)
         return False
     try:
         backups.flush_whole(cluster)
@@ -48,8 +48,8 @@ def archive_all(cluster: Cluster, to: datetime | None) -> bool:
     return True
 
 
-def _warn_of_kept(cluster: Cluster) -> None:
-    """Name the replicas that have WAL which the repository lacks: without a primary, it stays."""
+def _warn_of_unarchived(cluster: Cluster) -> None:
+    """Warn of replicas that hold unarchived WAL, which cannot be archived without a primary."""
     for node in cluster.pg:
         with suppress(CitadelleError):
             if int(postgres.run_sql(cluster.topology, node, backups.KEPT, seconds=10)):
@@ -60,25 +60,25 @@ def _warn_of_kept(cluster: Cluster) -> None:
 
 
 def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:
-    """Return from when on the repository may lack what was written; None when nobody can tell.
+    """Return the time from which the repository may lack writes, or None if it is unknown.
 
-    A segment is left within BACKUP_ARCHIVE_SECONDS of the first write into it.
+    A segment is completed within BACKUP_ARCHIVE_SECONDS of its first write.
     """
     try:
-        said = postgres.run_sql(cluster.topology, leader, WAITING).strip()
-    except CitadelleError:  # a primary that is sick is what a restoration may be for
+        output = postgres.run_sql(cluster.topology, leader, WAITING).strip()
+    except CitadelleError:  # a broken primary may be the reason for the restore
         return None
     lasted = timedelta(seconds=cluster.settings.backup_archive_seconds)
-    return datetime.fromtimestamp(float(said), UTC) - lasted if said else None
+    return datetime.fromtimestamp(float(output), UTC) - lasted if output else None
 
 
 def plan(
     source: Source, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
 ) -> Plan:
-    """Return how to restore a moment, or all that is archived by now.
+    """Return the plan that restores to ``to``, or to the end of the archive.
 
     Raises:
-        CitadelleError: naming the segment or the backup that is lacking, or the nearest moments.
+        CitadelleError: naming the missing segment or backup, or the nearest restorable times.
     """
     found = source.survey(to, fallback=fallback, timeline=timeline)
     settings = source.cluster.settings
@@ -100,7 +100,7 @@ def plan(
 
 
 def refuse_version(plan: Plan, versions: Collection[str], advice: str) -> None:
-    """Raise CitadelleError when the data of a plan are of a major version that is not wanted."""
+    """Raise CitadelleError unless the plan's data are of one of these major versions."""
     if plan["version"] not in versions:
         raise CitadelleError(
             f"Les données d'alors sont de PostgreSQL {plan['version']} : {advice}."
@@ -108,7 +108,7 @@ def refuse_version(plan: Plan, versions: Collection[str], advice: str) -> None:
 
 
 def failure(reason: str, reached: float | None, settings: Settings) -> str:
-    """Return why a restore fails, with the last moment that can be had as ``--to`` takes it."""
+    """Explain a failed restore, with the latest restorable time in the syntax of ``--to``."""
     if not reached:
         return f"Restauration impossible : {reason}. Voir « invoke backup.verify »."
     last = datetime.fromtimestamp(reached, ZoneInfo(settings.time_zone))

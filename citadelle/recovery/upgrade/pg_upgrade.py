@@ -1,4 +1,4 @@
-"""pg_upgrade on the data of a PostgreSQL that does not run, in a container that reaches nothing."""
+"""Run pg_upgrade on stopped data in an isolated container, with the SQL needed before and after."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ from citadelle.model.topology.machine import LocatedName
 from citadelle.recovery.restore.copies import PRIVATE
 from citadelle.recovery.upgrade.relaunch import LEFT
 
-# It links the files of tables, whatever their size, and writes the catalogues anew.
+# pg_upgrade hard-links the table files, whatever their size, and only rewrites the catalogs.
 SECONDS = 3600
-# Replication slots at least.
+# This is the minimum of max_replication_slots during the upgrade.
 SLOTS = 50
-# The new version's data while they are made.
+# The new version's data directory is built here.
 NEXT = f"{DATA}/version-suivante"
 
-# $1: the version wanted. Undoes what was cut short, or ends it; says « oui » when it was done. The
-# old files are whole until the new version runs: pg_upgrade only renames one of them.
+# $1 is the wanted version. The script undoes or completes an interrupted run, and prints « oui » if
+# the data already have that version. The old files stay intact until the new version runs:
+# pg_upgrade only renames pg_control.
 PREPARE = f"""
 if [ ! -e {PGDATA} ]; then mv {NEXT} {PGDATA}; fi
 control={PGDATA}/global/pg_control
@@ -38,11 +39,11 @@ if [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; exit; fi
 mkdir -m 750 {NEXT}
 chown --reference={PGDATA} {NEXT}
 """
-# $1 and $2: the versions, $3: the superuser. No password: nobody else is in this container. Modules
-# that PostgreSQL takes at its start only are named, as are slots, which may be logical.
-# $4 to $7: slots, prepared transactions, locks and connections. The last three as the cluster has
-# them: Patroni starts with no less than the control file says. $8: the modules. TimescaleDB
-# runs no job meanwhile; pg_cron needs no loading under pg_upgrade, and so runs none.
+# $1 and $2 are the versions, and $3 is the superuser, trusted because the container is isolated. $4
+# to $7 are the limits on slots (which may be logical), prepared transactions, locks and
+# connections. The last three must be the cluster's: Patroni never starts with less than the control
+# file says. $8 lists the libraries that must be preloaded. TimescaleDB's jobs are disabled; pg_cron
+# is not loaded, since pg_upgrade does not need it, and so runs no job.
 UPGRADE = f"""
 cd /tmp
 echo 'local all all trust' > hba
@@ -64,14 +65,14 @@ $new/pg_upgrade --link --jobs=2 --username="$3" --socketdir=/tmp \\
 """
 TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {LEFT}; mv {NEXT} {PGDATA}; rm -rf {LEFT}; fi"
 TRIGGER = "SELECT true FROM pg_event_trigger WHERE evtname = 'citadelle_audit';"
-# Without its digest, a database is set up again by the `up` that ends the change, or undoes it.
+# Removing its digest makes the `up` that ends or undoes the upgrade set the database up again.
 STALE = "UPDATE citadelle.declared SET spec = spec - 'sql' WHERE (kind, name) = ({}, {});"
 
 
 def drop_triggers(ask: collations.Ask) -> None:
-    """Drop the trigger of traced tables; they stay traced.
+    """Drop the audit event trigger of every database; audited tables stay audited.
 
-    pg_upgrade would create it without its function, which is in pg_catalog (base.sql.j2).
+    pg_upgrade would recreate it without its function, which is in pg_catalog (base.sql.j2).
     """
     for name in collations.databases(ask):
         if ask(TRIGGER, name).strip():
@@ -81,24 +82,24 @@ def drop_triggers(ask: collations.Ask) -> None:
 
 @dataclass(frozen=True)
 class Files:
-    """The data on a volume; ``image`` has the programs of both versions."""
+    """A data directory on a volume; ``image`` has the binaries of both versions."""
 
     cluster: Cluster
     image: str
     volume: str
-    # How to mount their WAL, if it has a disk: the former version starts once more.
+    # The WAL volume, if it has its own disk; pg_upgrade starts the old version once more.
     wal: Sequence[str] = ()
 
     def upgrade(self, before: str, after: str) -> None:
-        """Make the next version's beside them, unless they are its own already; then `take` them.
+        """Build the upgraded directory beside this one, unless already upgraded; `take` follows.
 
         Raises:
-            CitadelleError: with pg_upgrade's reason; `undo` makes them what they were.
+            CitadelleError: with pg_upgrade's reason; `undo` then restores the directory.
         """
-        if self._prepared(after):
+        if self._prepare(after):
             return
         mounts: list[Mount] = [Volume(self.volume, DATA), *(Volume(one, WAL) for one in self.wal)]
-        mounts += [Tmpfs(place, options="mode=1777") for place in PRIVATE]
+        mounts += [Tmpfs(path, options="mode=1777") for path in PRIVATE]
         container = Confined(
             self.image,
             user="postgres",
@@ -112,30 +113,37 @@ class Files:
         counts = (
             tuning.count(s, n) for n in ("max_prepared_transactions", "max_locks_per_transaction")
         )
-        room = (slots, *counts, s.pg_max_connections)
+        limits = (slots, *counts, s.pg_max_connections)
         modules = ("pg_stat_statements", "pgaudit", *({"timescaledb"} & {*s.preloaded}))
-        words = ("upgrade", before, after, s.postgres_user, *map(str, room), ",".join(modules))
+        arguments = (
+            "upgrade",
+            before,
+            after,
+            s.postgres_user,
+            *map(str, limits),
+            ",".join(modules),
+        )
         try:
-            container.run("sh", "-euc", UPGRADE, *words, seconds=SECONDS)
+            container.run("sh", "-euc", UPGRADE, *arguments, seconds=SECONDS)
         finally:
-            self._end()
+            self._remove_container()
 
     def take(self) -> None:
-        """Put what `upgrade` made in their place."""
+        """Replace the data directory with the one that `upgrade` built."""
         data_volumes.run(self.image, self.volume, TAKE)
 
     def undo(self, before: str) -> bool:
-        """Make them what they were before an `upgrade` that failed; False once they were taken."""
-        return self._prepared(before)
+        """Undo a failed `upgrade`; return False if `take` has already replaced the directory."""
+        return self._prepare(before)
 
-    def _end(self) -> None:
-        """An interrupted one goes on by itself, on the same files: end it."""
-        with suppress(CitadelleError):  # there is none; if it is there still, its name is taken
+    def _remove_container(self) -> None:
+        """Remove the container of an interrupted run, which would keep working on the files."""
+        with suppress(CitadelleError):  # if one survives, its name blocks the next run
             engine.containers.remove(self._name)
 
-    def _prepared(self, version: str) -> bool:
-        """End what was cut short; tell whether they are of this version already."""
-        self._end()
+    def _prepare(self, version: str) -> bool:
+        """Clean up an interrupted run; tell whether the data already have this version."""
+        self._remove_container()
         return bool(
             data_volumes.run(self.image, self.volume, f"set -- {version}\n{PREPARE}").strip()
         )

@@ -1,4 +1,4 @@
-"""`invoke upgrade --rehearse`: another major version, on a copy of the last backup."""
+"""Rehearse a major upgrade on a copy of the last backup (`invoke upgrade --rehearse`)."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ UPGRADED, FRESHENED = "pg_upgrade", "Index de textes, extensions, statistiques"
 
 @dataclass(frozen=True)
 class Rehearsal:
-    """What it took: the data's size in bytes, durations in seconds by title."""
+    """The result of a rehearsal: the data size in bytes, and seconds per step title."""
 
     size: int
     durations: dict[str, float]
-    # What was left as it was, and why, in French.
+    # The maintenance statements that failed, with their reasons, in French.
     refused: list[str]
 
 
 def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
-    """Do on a copy what the change will do; nothing of the cluster is touched.
+    """Run the upgrade on a restored copy, without touching the cluster.
 
     Raises:
-        CitadelleError: with pg_upgrade's reason; before, when there is no room for the copy.
+        CitadelleError: with pg_upgrade's reason, or earlier if the copy lacks disk space.
     """
     backups.require(cluster.topology)
-    # The copy runs on the images of now, then on those of the new version made beside them.
+    # The copy runs on the current images, then on the new version's, which are built beside them.
     planner.refuse_pending(cluster)
     new = upgrade.of_version(cluster, version)
     upgrade.ready(cluster, new, steps)
     node = f"{cluster.topology.backup[0]}-version"
     volume = cluster.topology.there(f"{cluster.name}_{node}", node)
     name = cluster.topology.container(node)
-    copy, next_one = Copy(cluster, name, volume), Copy(new, name, volume)
+    copy, upgraded = Copy(cluster, name, volume), Copy(new, name, volume)
     image = new.topology.there(images.name(new.topology, "pg"), node)
     backups.flush_whole(cluster)
     plan = target.plan(copy.source)
@@ -64,10 +64,12 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
             data = Files(new, image, volume)
             data.upgrade(cluster.settings.pg_major, version)
             data.take()
-        next_one.start(plan, fresh=False)
-        next_one.wait(Steps())
-        with steps.step(FRESHENED) as tell:
-            indexes, refused = reindex.run(partial(next_one.sql, seconds=collations.SECONDS), tell)
+        upgraded.start(plan, fresh=False)
+        upgraded.wait(Steps())
+        with steps.step(FRESHENED) as report:
+            indexes, refused = reindex.run(
+                partial(upgraded.sql, seconds=collations.SECONDS), report
+            )
             collations.refuse(indexes, f"invoke upgrade --to {version} --rehearse")
     finally:
         copy.remove()
@@ -75,7 +77,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
 
 
 def show(seen: Rehearsal) -> None:
-    """Print what to expect of the change itself."""
+    """Print what to expect from the real upgrade."""
     console.print(
         f"{count(seen.size / 2**20)} Mio : pg_upgrade en {decimal(seen.durations[UPGRADED])} s. "
         "Les clients du pooler attendront une vingtaine de secondes de plus, pour l'arrêt et le "

@@ -1,4 +1,4 @@
-"""What another version of PostgreSQL, and of ICU, wants made anew in each database."""
+"""Rebuild statistics and text indexes after a major upgrade."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from citadelle.databases import collations
 from citadelle.databases.collations import Ask
 from citadelle.databases.extensions import update_sql
 
-# Those that an application has created, it updates itself.
+# Only a superuser's extensions are updated; an application updates those that it created.
 EXTENSIONS = """
 SELECT e.oid FROM pg_catalog.pg_extension e
 JOIN pg_catalog.pg_available_extensions a ON a.name = e.extname
@@ -17,17 +17,17 @@ WHERE r.rolsuper AND e.extversion <> a.default_version;
 """
 
 
-def run(ask: Ask, tell: Callable[[str], None]) -> tuple[list[str], list[str]]:
-    """Make indexes of texts anew, bring extensions and statistics up to date.
+def run(ask: Ask, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
+    """After an upgrade, rebuild text indexes, update extensions and refresh statistics.
 
     Returns:
-        What could not be done, in French: the indexes, then the rest.
+        The failures in French: those of the indexes, then the others.
     """
     indexes: list[str] = []
     others: list[str] = []
     for name in collations.databases(ask):
-        indexes += collations.rebuild(ask, name, tell, upgraded=True)
+        indexes += collations.rebuild(ask, name, report, upgraded=True)
         extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
-        # Statistics call the functions of indexes too; those left out come with autovacuum.
+        # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
         others += collations.refused(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
     return indexes, others

@@ -1,4 +1,4 @@
-"""Every PostgreSQL stopped, then all of them from one node's data, while the poolers pause."""
+"""Stop every PostgreSQL and restart the cluster from one node's data, while PgBouncer pauses."""
 
 from __future__ import annotations
 
@@ -27,16 +27,15 @@ from citadelle.model.settings import MAJOR
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import Change, Stage
 
-# How long pooled clients are held at most: then they go on, with errors while nobody serves them.
+# Pooled clients are paused for this long at most; they then get errors until a primary serves.
 HOLD_SECONDS = 180
-# What load balancers take to see a primary, and a replica to have the last writes.
+# These limit the waits for HAProxy to see a primary, and for replicas to replay the last writes.
 ROUTED_SECONDS, REPLAYED_SECONDS = 60, 60
-# A lease that ends on time is gone from etcd by then.
+# An expired lease has left etcd within this margin.
 LEASE_SECONDS = 20
-# What is of no more use, on a volume.
+# Data are moved to this folder of the volume before they are deleted.
 LEFT = f"{data_volumes.DATA}/a-jeter"
-# $1: the version that a node must not have any more, $2: where its data go, in the place of what an
-# interrupted command may have left there.
+# If the data have version $1, move them to $2, replacing what an interrupted command left there.
 LEAVE = f"""
 if [ "$({data_volumes.VERSION})" = "$1" ]; then rm -rf "$2"; mv {PGDATA} "$2"; fi
 rm -rf {LEFT}
@@ -51,7 +50,7 @@ WHERE state = 'streaming' AND replay_lsn < '{}';
 
 @contextmanager
 def held(cluster: Cluster, change: Change, steps: Steps, *, resumed: bool) -> Iterator[Pause]:
-    """Hold pooled clients; those of an interrupted command were let go by the timers."""
+    """Pause pooled clients, except when resuming: the timers have released them by then."""
     if resumed:
         yield Pause({}, time.monotonic())
         return
@@ -61,7 +60,7 @@ def held(cluster: Cluster, change: Change, steps: Steps, *, resumed: bool) -> It
 
 
 def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
-    """Let nobody write, then stop every PostgreSQL; ``whole``: once the replicas have it all."""
+    """Cut off direct clients and stop every PostgreSQL; with ``whole``, let replicas catch up."""
     with steps.step("Clients directs coupés, PostgreSQL arrêtés"):
         engine.containers.stop(*map(cluster.topology.container, cluster.haproxy))
         if whole and (leader := Patroni(cluster).leader()):
@@ -72,26 +71,26 @@ def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
 
 
 def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) -> None:
-    """Have a node lead with the data that it has now, and whoever writes go on."""
+    """Start the node as primary on its current data, and resume the clients that write."""
     with steps.step(f"{node} : primaire, PostgreSQL {new.settings.pg_major}"):
         env.change(new.home, {MAJOR: new.settings.pg_major})
         compose.write(new)
-        said = data_volumes.within(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
-        etcd.forget_primary(new, said.partition("system identifier:")[2].split()[0])
+        text = data_volumes.within(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
+        etcd.forget_primary(new, text.partition("system identifier:")[2].split()[0])
     bootstrap.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
         bootstrap.start_primary(new, node)
-        # The passwords may be those of then.
+        # After a rollback, the passwords in the data may be outdated.
         accounts.ensure_roles(new.topology, partial(postgres.run_sql, new.topology, node))
         upgrade_state.save(new.home, change)
     admit(new, node, steps)
-    # Readers wait for a replica, unless the primary may serve them meanwhile.
+    # Read-only clients wait for a replica, unless the primary may serve them meanwhile.
     everybody = new.settings.haproxy_ro_primary == "secours"
     held.resume(lambda database: everybody or not database.read_only)
 
 
 def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
-    """Let direct clients in again, and wait until writes find their way."""
+    """Start HAProxy again, and wait until it routes writes to the leader."""
     with steps.step("HAProxy : écritures vers ce primaire"):
         engine.containers.start(*map(cluster.topology.container, cluster.haproxy))
         routing = Routing(cluster)
@@ -105,10 +104,10 @@ def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
 
 
 def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> str:
-    """Have the former version serve without the machine that was at work; return what was done.
+    """Serve the old version without the node that was being upgraded; return a French summary.
 
-    Its synchronous replica has everything, and leads if it has died. If only we do not reach it,
-    or another node took over, whoever leads still does.
+    If that node is dead, its synchronous replica has every write and becomes the primary. If it is
+    only unreachable from here, or another node took over, the current leader stays.
     """
     left = join.without(old, containers.silent(old, old.topology.nodes))
     stopped = containers.health(left)[change.kept] not in containers.RUNNING
@@ -125,28 +124,28 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
         wait_until(missing, "Bail", lease)
     if leader := etcd.holder(left):
         upgrade_state.forget(old.home)
-        said = f"{change.node} ne répond pas d'ici ; {leader} sert toujours, rien n'a changé."
+        text = f"{change.node} ne répond pas d'ici ; {leader} sert toujours, rien n'a changé."
     else:
         leader = change.kept
         with steps.step(f"{leader} : primaire, PostgreSQL {change.before}"):
             etcd.forget_primary(left)
             bootstrap.start_primary(left, leader)
         upgrade_state.save(old.home, dataclasses.replace(change, stage=Stage.UNDONE))
-        said = (
+        text = (
             f"{change.node} s'est tu : PostgreSQL {change.before} sert sur {leader}, rien n'est "
             "perdu. À son retour, ou une fois remplacé (« invoke up ») : « invoke upgrade --back »."
         )
     admit(left, leader, steps)
-    with suppress(CitadelleError):  # the poolers of that machine
+    with suppress(CitadelleError):  # the lost machine's poolers do not answer
         held.resume()
     bootstrap.start(left, *left.pg)
-    return said
+    return text
 
 
 def follow(cluster: Cluster, stale: str, kept: dict[str, str], steps: Steps) -> None:
-    """Have every node copy the primary that still has data of the other version.
+    """Make every node that still has data of version ``stale`` copy the primary again.
 
-    ``kept`` says where they go, if anywhere.
+    ``kept`` maps a node to the folder that keeps its old data; the other nodes delete theirs.
     """
     with steps.step("Réplicas : données de l'autre version écartées"):
         for node in cluster.pg:
@@ -156,7 +155,7 @@ def follow(cluster: Cluster, stale: str, kept: dict[str, str], steps: Steps) -> 
 
 
 def wait_reader(cluster: Cluster, held: Pause, steps: Steps) -> None:
-    """Hold readers until there is a replica, or for as long as they may wait."""
+    """Keep read-only clients paused until a replica serves them, or the pause times out."""
     if not held.held:
         return
     routing = Routing(cluster)

@@ -1,7 +1,7 @@
-"""`invoke upgrade`: another major version of PostgreSQL, where the data are.
+"""Upgrade PostgreSQL in place to a new major version, or roll that upgrade back.
 
-The poolers hold their clients. The primary's files go over to the new version; the replicas are
-copied from it anew. The synchronous one keeps its data of before: they are the way back.
+PgBouncer pauses its clients while pg_upgrade converts the primary's files. The replicas are then
+copied from it again. The synchronous replica keeps its former data, for a rollback.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ if [ -e {FORMER} ]; then
 fi
 """
 GIVE_UP = f"if [ -e {FORMER} ]; then rm -rf {LEFT}; mv {FORMER} {LEFT}; fi; rm -rf {LEFT}"
-# $1: their version. Cut short, a change may have left them where they were.
+# $1 is the former version. An interrupted upgrade may have left its data in PGDATA.
 PRESENT = f"""
 if [ -e {FORMER}/global/pg_control ] || [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; fi
 """
@@ -48,10 +48,10 @@ SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 
 
 def of_version(cluster: Cluster, version: str) -> Cluster:
-    """Return the cluster as it is with another major version; .env does not change.
+    """Return the cluster with another major version, without changing .env.
 
     Raises:
-        CitadelleError: for a version that there are no images of.
+        CitadelleError: if the version is not supported.
     """
     try:
         FIELDS[MAJOR].metadata["parse"](version)
@@ -61,37 +61,37 @@ def of_version(cluster: Cluster, version: str) -> Cluster:
 
 
 def ready(cluster: Cluster, new: Cluster, steps: Steps) -> None:
-    """Have the next version's images; CitadelleError when unsafe, or without a library in use."""
+    """Build and send the new images; CitadelleError if they are vulnerable or lack a library."""
     own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
-    # Of an earlier attempt: Debian may have a newer one by now.
-    old = images.known().issuperset(own) and _flawed(new)
+    # Rebuild the vulnerable images of an earlier attempt: Debian may have a fix by now.
+    old = images.known().issuperset(own) and _missing_fixes(new)
     image_build.build(new, steps, anew=bool(old))
-    if reason := _flawed(new):
+    if reason := _missing_fixes(new):
         raise CitadelleError(f"{reason}, que Debian n'a pas encore. Rien n'a été touché.")
     validate.settings(new)
     extensions.require_libraries(cluster.topology, Patroni(cluster).require_leader(), new.topology)
     image_build.send(new, steps)
 
 
-def _flawed(new: Cluster) -> str | None:
-    """Return what the PostgreSQL of its image lacks, if anything."""
+def _missing_fixes(new: Cluster) -> str | None:
+    """Return the security fixes that the image's PostgreSQL lacks, in French, or None."""
     program, image = f"{new.settings.pg_bin}/postgres", images.name(new.topology, "pg")
-    said = Confined(image).run(program, "--version")  # « postgres (PostgreSQL) 18.7 (Debian… »
-    return upgrade_state.flawed(said.partition(") ")[2])
+    text = Confined(image).run(program, "--version")  # « postgres (PostgreSQL) 18.7 (Debian… »
+    return upgrade_state.flawed(text.partition(") ")[2])
 
 
 def run(cluster: Cluster, version: str, steps: Steps) -> None:
-    """Change the version, or take up a change that was interrupted.
+    """Upgrade to this version, or resume an interrupted upgrade.
 
     Raises:
-        CitadelleError: before anything is touched when the cluster is not healthy or there is a way
-            back from another change; with the former version serving when pg_upgrade says no.
+        CitadelleError: before any change, if the cluster is unhealthy or an earlier upgrade can
+            still be rolled back. If pg_upgrade fails, the former version serves again.
     """
-    known = _interrupted(cluster, version)
-    change = known or _begin(cluster, version, steps)
+    interrupted = _interrupted(cluster, version)
+    change = interrupted or _begin(cluster, version, steps)
     old, new = of_version(cluster, change.before), of_version(cluster, version)
     if change.stage is Stage.FORTH:
-        with relaunch.held(old, change, steps, resumed=bool(known)) as held:
+        with relaunch.held(old, change, steps, resumed=bool(interrupted)) as held:
             _upgrade(old, new, change, held, steps)
             change = dataclasses.replace(change, stage=Stage.AHEAD)
             relaunch.serve(new, change.node, change, held, steps)
@@ -99,18 +99,18 @@ def run(cluster: Cluster, version: str, steps: Steps) -> None:
             relaunch.wait_reader(new, held, steps)
     else:
         relaunch.follow(new, change.before, {change.kept: FORMER}, steps)
-    _settle(new, steps, f"invoke upgrade --to {version}")
+    _finish(new, steps, f"invoke upgrade --to {version}")
     upgrade_state.save(cluster.home, dataclasses.replace(change, stage=Stage.KEPT))
 
 
 def back(cluster: Cluster, steps: Steps) -> None:
-    """Go back to the data of before; what was written since is lost.
+    """Roll back to the data from before the upgrade; every write since then is lost.
 
     Raises:
-        CitadelleError: before anything is touched when they are no more.
+        CitadelleError: before any change, if those data no longer exist.
     """
-    served = [Stage.FORTH] if cluster.settings.pg_major == _known(cluster).to else []
-    change = _over(cluster, Stage.AHEAD, Stage.BACK, Stage.UNDONE, *served)
+    served = [Stage.FORTH] if cluster.settings.pg_major == _require_change(cluster).to else []
+    change = _require_stage(cluster, Stage.AHEAD, Stage.BACK, Stage.UNDONE, *served)
     old, resumed = of_version(cluster, change.before), change.stage is Stage.BACK
     if change.stage not in (Stage.BACK, Stage.UNDONE):
         if not data_volumes.within(
@@ -123,7 +123,7 @@ def back(cluster: Cluster, steps: Steps) -> None:
             planner.refuse_pending(cluster)
         change = dataclasses.replace(change, stage=Stage.BACK)
     image_build.build(old, steps)
-    # PG_SETTINGS may have what only the newer version knows.
+    # PG_SETTINGS may contain parameters that only the newer version knows.
     validate.settings(old)
     image_build.send(old, steps)
     if change.stage is Stage.BACK:
@@ -137,23 +137,23 @@ def back(cluster: Cluster, steps: Steps) -> None:
             relaunch.wait_reader(old, held, steps)
     else:
         if data_volumes.within(old, change.node, data_volumes.VERSION).strip() == change.before:
-            # Its machine died at work.
-            _files(old, change).undo(change.before)
+            # Its machine died during pg_upgrade.
+            _data_directory(old, change).undo(change.before)
         relaunch.follow(old, change.to, {}, steps)
-    _settle(old, steps, "invoke upgrade --back")
+    _finish(old, steps, "invoke upgrade --back")
     upgrade_state.forget(cluster.home)
 
 
 def keep(cluster: Cluster) -> Change:
-    """Delete the data of before; return the change that is over."""
-    change = _over(cluster)
+    """Delete the data from before the upgrade, and return the finished change."""
+    change = _require_stage(cluster)
     data_volumes.within(cluster, change.kept, GIVE_UP)
     upgrade_state.forget(cluster.home)
     return change
 
 
 def _interrupted(cluster: Cluster, version: str) -> Change | None:
-    """Return the change to take up; CitadelleError when another one is not over."""
+    """Return the upgrade to resume, if any; raise CitadelleError if another is unfinished."""
     change = upgrade_state.load(cluster.home)
     if change is None:
         return None
@@ -161,34 +161,34 @@ def _interrupted(cluster: Cluster, version: str) -> Change | None:
         raise CitadelleError(f"{next(upgrade_state.warnings(cluster.home))}.")
     untouched = cluster.settings.pg_major == change.before and Patroni(cluster).leader()
     if change.stage is Stage.FORTH and untouched:
-        # Cut short before PostgreSQL stopped: who leads and who follows may be others by now.
+        # It was interrupted before PostgreSQL stopped. Start over, as the roles may have changed.
         upgrade_state.forget(cluster.home)
         return None
     return change
 
 
-def _known(cluster: Cluster) -> Change:
+def _require_change(cluster: Cluster) -> Change:
     change = upgrade_state.load(cluster.home)
     if change is None:
         raise CitadelleError("Aucun changement de version à garder ni à défaire.")
     return change
 
 
-def _over(cluster: Cluster, *stages: Stage) -> Change:
-    """Return the change that can be kept or undone, done or at one of these stages."""
-    change = _known(cluster)
+def _require_stage(cluster: Cluster, *stages: Stage) -> Change:
+    """Return the recorded upgrade; CitadelleError unless it is done or at one of these stages."""
+    change = _require_change(cluster)
     if change.stage not in (Stage.KEPT, *stages):
         raise CitadelleError(change.again)
     return change
 
 
 def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
-    """Return what will be done; raise CitadelleError when it must not."""
+    """Check the cluster and return the upgrade to run; raise CitadelleError if it is unsafe."""
     before, new = cluster.settings.pg_major, of_version(cluster, version)
     if int(version) <= int(before):
         raise CitadelleError(f"Les données sont déjà de PostgreSQL {before}.")
     planner.refuse_pending(cluster)
-    # First: who leads may be another one after a build of some minutes.
+    # Build first: the leader may change during a build of several minutes.
     ready(cluster, new, steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
         seen = status.health(cluster).require()
@@ -202,24 +202,24 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     return Change(before, version, leader, kept, datetime.now(UTC).isoformat(timespec="seconds"))
 
 
-def _files(cluster: Cluster, change: Change) -> Files:
-    """Return those that pg_upgrade works on."""
+def _data_directory(cluster: Cluster, change: Change) -> Files:
+    """Return the data directory that pg_upgrade works on."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), change.node)
     own = wal(cluster.topology, change.node)
     return Files(cluster, image, f"{cluster.name}_data-{change.node}", own)
 
 
 def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Steps) -> None:
-    """Give the primary's files to the new version; the former one serves on when that fails."""
-    data = _files(new, change)
+    """Run pg_upgrade on the primary; if it fails, make the former version serve again."""
+    data = _data_directory(new, change)
     try:
         relaunch.stop(old, steps, whole=True)
         with steps.step(f"pg_upgrade : PostgreSQL {change.before} → {change.to}"):
             data.upgrade(change.before, change.to)
     except CitadelleError as error:
         if containers.silent(old, [change.node]):
-            said = relaunch.serve_without(old, change, held, steps)
-            raise CitadelleError(f"{error}\n{said}") from None
+            text = relaunch.serve_without(old, change, held, steps)
+            raise CitadelleError(f"{error}\n{text}") from None
         if not data.undo(change.before):
             raise
         upgrade_state.forget(old.home)
@@ -233,18 +233,18 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
     data.take()
 
 
-def _settle(cluster: Cluster, steps: Steps, again: str) -> None:
-    """Do what clients need not wait for; indexes first, which may not be in order."""
+def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
+    """Run the steps that clients need not wait for, starting with the possibly invalid indexes."""
     bootstrap.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
-    with steps.step("Index de textes, extensions, statistiques") as tell:
-        indexes, problems = reindex.run(collations.on_primary(cluster), tell)
-    with steps.step("Réplicas copiés du primaire") as tell:
-        readiness.wait_replicas(cluster, tell)
+    with steps.step("Index de textes, extensions, statistiques") as report:
+        indexes, problems = reindex.run(collations.on_primary(cluster), report)
+    with steps.step("Réplicas copiés du primaire") as report:
+        readiness.wait_replicas(cluster, report)
     steps.durations += bootstrap.up(cluster).durations
     if cluster.topology.backup:
-        with steps.step("Sauvegarde de cette version") as tell:
-            backups.take(cluster, "full", tell)
+        with steps.step("Sauvegarde de cette version") as report:
+            backups.take(cluster, "full", report)
     for problem in problems:
         console.print(f"[yellow]![/] {plain(problem)}")
     collations.refuse(indexes, again)

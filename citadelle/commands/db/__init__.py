@@ -1,0 +1,1 @@
+"""The `db.*` tasks, which manage the applications' databases and roles."""

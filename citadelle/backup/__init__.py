@@ -1,0 +1,1 @@
+"""Backups, the repository's copies and exports, and the vault of secrets."""

@@ -1,4 +1,4 @@
-"""Backups: taken now, told, and what an operator must know of them."""
+"""Take and verify backups, flush the WAL archive, and report on backups and restore drills."""
 
 from __future__ import annotations
 
@@ -24,30 +24,30 @@ from citadelle.model.topology import Topology
 NAMES = {kind: name for name, kind in BACKUP_TYPES.items()}
 DAY = 24 * 3600
 MEBI = 2**20
-# A commit: a restore to an earlier moment meets it, and so knows that it has reached that moment.
+# Commit before switching: PITR knows that it has reached its target only on meeting a later commit.
 SWITCH = """
 SET synchronous_commit = local;
 SELECT pg_current_xact_id() IS NULL;
 SELECT pg_walfile_name(pg_switch_wal());
 """
-# Not by pg_stat_archiver, whose last file may be a backup's label.
+# pg_stat_archiver is not used, because its last file may be a backup label.
 WAITING = """
 SELECT count(*) FROM pg_ls_archive_statusdir()
 WHERE name ~ '^[0-9A-F]+.ready$' AND left(name, 24) COLLATE "C" <= '{}';
 """
-# What docker/monitor/archive.py has still to send.
+# This counts the segments that docker/monitor/archive.py has yet to send.
 KEPT = """
 SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f ~ '-';
 """
-# Without any segment arriving.
+# A flush fails after this long without any segment being archived.
 FLUSH_SECONDS = 60
-# Replicas that are not there yet are waited for, a few seconds each.
+# pgBackRest waits a few seconds for each replica that is not up yet.
 OPEN_SECONDS = 300
 REASON_WIDTH = 240
 
 
 def summary(repository: Repository) -> str:
-    """Return, in words, how old the last backup and the last archived WAL are."""
+    """Return, in French, the age of the last backup and of the last archived WAL."""
     now, last = datetime.now(UTC), repository.backups[-1]
     age = duration((now - last.stop).total_seconds())
     found = f"Dernière sauvegarde ({NAMES[last.kind]}) il y a {age}"
@@ -103,7 +103,7 @@ def _failures(repository: Repository) -> Iterator[str]:
 
 
 def strays(repository: Repository, s: Settings, since: datetime | None = None) -> Iterator[str]:
-    """Yield, in French, the timelines that were never the cluster's; or only the recent ones."""
+    """Yield, in French, the timelines that were never the cluster's, optionally since a time."""
     if found := repository.branches:
         for number, last in found.strays.items():
             if since is None or last > since:
@@ -139,14 +139,15 @@ def damage(repository: Repository) -> Iterator[str]:
 
 
 def holes(repository: Repository, s: Settings) -> Iterator[str]:
-    """Yield the times that cannot be restored, and whether the last one lasts."""
+    """Yield, in French, the periods that WAL gaps make unrestorable, including an ongoing one."""
     spans = repository.spans()
     for before, after in pairwise(spans):
         hole = f"{shown(before.end, s)} et le {shown(after.start, s)}"
         yield f"trou dans les archives : rien ne se restaure entre le {hole}"
     if spans and any(gap["next"] > repository.backups[-1].first for gap in repository.gaps):
+        since = shown(spans[-1].end, s)
         yield (
-            f"trou dans les archives depuis le {shown(spans[-1].end, s)} : rien de plus récent ne "
+            f"trou dans les archives depuis le {since} : rien de plus récent ne "
             "se restaure avant la prochaine sauvegarde (« invoke backup --kind incrémentale »)"
         )
 
@@ -160,7 +161,7 @@ def require(topology: Topology) -> None:
 
 
 def require_running(cluster: Cluster) -> None:
-    """As `require`, and CitadelleError when the repository's server does not run."""
+    """Raise CitadelleError unless a repository is declared and its server is running."""
     require(cluster.topology)
     node = cluster.topology.backup[0]
     if (word := containers.health(cluster)[node]) == containers.UNKNOWN:
@@ -170,9 +171,9 @@ def require_running(cluster: Cluster) -> None:
 
 
 def open_repository(cluster: Cluster, steps: Steps) -> None:
-    """Make a repository this cluster's: until then it refuses what PostgreSQL sends.
+    """Create the stanza of an empty repository, or upgrade it after a major version change.
 
-    An empty one, or one that has only known another major version.
+    Until then, the repository rejects the WAL that PostgreSQL sends.
     """
     if not cluster.topology.backup:
         return
@@ -186,14 +187,14 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
 def ensure_first(cluster: Cluster, steps: Steps) -> None:
     """Take the first backup if there is none."""
     if cluster.topology.backup and not pgbackrest.state(cluster.topology)["backups"]:
-        with steps.step("Première sauvegarde") as tell:
-            take(cluster, "full", tell)
+        with steps.step("Première sauvegarde") as report:
+            take(cluster, "full", report)
 
 
 def take(
-    cluster: Cluster, kind: str, tell: Callable[[str], None], *, attach: bool = False
+    cluster: Cluster, kind: str, report: Callable[[str], None], *, attach: bool = False
 ) -> jobs.Row:
-    """Take a backup after the one under way; with ``attach``, that one if it is of this kind.
+    """Take a backup after the running one. With ``attach``, follow that one if its kind matches.
 
     Raises:
         CitadelleError: with pgBackRest's own reason.
@@ -201,32 +202,32 @@ def take(
     if pgbackrest.outdated(cluster.topology):  # the backup that one takes before an upgrade
         pgbackrest.order(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
         return {}
-    return _job(cluster, "Sauvegarde", tell, kind, *(["attach"] if attach else []))
+    return _job(cluster, "Sauvegarde", report, kind, *(["attach"] if attach else []))
 
 
-def verify(cluster: Cluster, tell: Callable[[str], None]) -> None:
-    """Have every backup and segment read; the repository's state then says what is damaged."""
+def verify(cluster: Cluster, report: Callable[[str], None]) -> None:
+    """Verify every backup and WAL segment. The repository's state then lists the damage."""
     pgbackrest.require_current(cluster.topology)
-    _job(cluster, "Vérification", tell, "verify", "attach")
+    _job(cluster, "Vérification", report, "verify", "attach")
 
 
-def _job(cluster: Cluster, what: str, tell: Callable[[str], None], *words: str) -> jobs.Row:
+def _job(cluster: Cluster, what: str, report: Callable[[str], None], *words: str) -> jobs.Row:
     container = pgbackrest.jobs(cluster.topology)
     with jobs.reports(engine.exec_command(container, *pgbackrest.program("jobs"), *words)) as rows:
-        end = jobs.watch(rows, tell)
+        end = jobs.watch(rows, report)
     if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
         raise CitadelleError(f"{what} impossible : {reason(error)}")
     return end
 
 
-def reason(said: str) -> str:
-    """Return what pgBackRest says went wrong, without its dates and repetitions."""
-    last = said.rpartition("ERROR: ")[2]
+def reason(output: str) -> str:
+    """Return pgBackRest's last error message, shortened and without its timestamp."""
+    last = output.rpartition("ERROR: ")[2]
     return textwrap.shorten(last, REASON_WIDTH, placeholder="…") or "aucune explication"
 
 
 def flush(cluster: Cluster) -> str:
-    """Have all that is written by now archived; return its last segment, or CitadelleError."""
+    """Archive all the WAL written so far and return its last segment, or raise CitadelleError."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     segment = postgres.run_sql(topology, leader, SWITCH).split()[-1]
 
@@ -242,7 +243,7 @@ def flush(cluster: Cluster) -> str:
 
 
 def dropped(topology: Topology, segment: str) -> Iterator[str]:
-    """Yield, in French, that the repository lacks a segment which PostgreSQL takes for archived."""
+    """Yield a warning, in French, if the repository lacks a segment that counts as archived."""
     # Its folder may not exist: nothing printed means that the segment is absent.
     script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
     if not engine.execute(
@@ -252,13 +253,13 @@ def dropped(topology: Topology, segment: str) -> Iterator[str]:
 
 
 def flush_whole(cluster: Cluster) -> None:
-    """As `flush`, and CitadelleError when the last segment was given up."""
+    """Run `flush`, and raise CitadelleError if its last segment was dropped instead of archived."""
     for problem in dropped(cluster.topology, flush(cluster)):
         raise CitadelleError(f"WAL au dépôt : {problem}.")
 
 
 def listed(repository: Repository, settings: Settings) -> Table:
-    """Return the backups as a table of 80 columns, and what can be restored below it."""
+    """Return the backups as an 80-column table, with the restorable periods in its caption."""
     sizes = ("Données (Mio)", "Au dépôt (Mio)")
     grid = table("Sauvegardes", "Fin", "Sorte", *sizes, "État", numbers=sizes)
     for one in repository.backups:
@@ -268,8 +269,8 @@ def listed(repository: Repository, settings: Settings) -> Table:
         row = (shown(one.stop, settings), NAMES[one.kind])
         grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
     lines = [
-        f"Restaurable : du {shown(span.start, settings)} au {shown(span.end, settings)}."
-        for span in repository.spans()
+        f"Restaurable : du {shown(one.start, settings)} au {shown(one.end, settings)}."
+        for one in repository.spans()
     ]
     if repository.verified:
         lines.append(f"Relues (pgbackrest verify) le {shown(repository.verified, settings)}.")

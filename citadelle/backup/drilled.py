@@ -1,4 +1,4 @@
-"""When a backup was last restored to see whether it is any good, and what came out of it."""
+"""Report the date and the result of the last restore drill."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from datetime import UTC, datetime, timedelta
 from citadelle.backup.repository import Repository
 from citadelle.base.numbers import duration
 
-# A month of backups that nobody has tried is the time after which nobody remembers how.
+# A drill is overdue after a month, by which time operators have forgotten the procedure.
 OLD = timedelta(days=31)
 ADVICE = "« invoke drill.restore »"
 
 
 def summary(repository: Repository | None) -> str:
-    """Return, in words, when the last one was."""
+    """Return, in French, the date and the duration of the last restore drill."""
     if repository is None or repository.drill is None:
         return "premières sauvegardes : à essayer dans le mois"
     drill = repository.drill
@@ -23,7 +23,7 @@ def summary(repository: Repository | None) -> str:
 
 
 def warnings(repository: Repository | None) -> Iterator[str]:
-    """Yield, in French, why nobody should count on the backups."""
+    """Yield a warning, in French, if the last restore drill failed or is overdue."""
     if repository is None or not repository.backups:
         return
     drill = repository.drill

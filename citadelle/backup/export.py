@@ -1,4 +1,4 @@
-"""The repository and the cluster's images, to a removable disk and back."""
+"""Export the backup repository and the cluster's images to a removable disk, and load them back."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from citadelle.deploy import containers, image_build, images, kept_images, rende
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import disk_layout
 
-# Which export a repository was filled from.
+# This file records the export that a repository was loaded from.
 ORIGIN = f"{PLACE}/backup/export"
-# ... unless it has received WAL since.
+# This prints that record, followed by a file name if WAL has arrived since.
 UNCHANGED = f"""
 [ -e {ORIGIN} ] || exit 0
 cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit
@@ -37,22 +37,22 @@ cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit
 RESUME = "la même commande reprend où elle en était"
 
 
-def write(cluster: Cluster, place: Path, steps: Steps) -> Path:
-    """Write a new export in a folder, or finish the interrupted one; return where it is.
+def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
+    """Write a new export in a folder, or finish an interrupted one, and return its path.
 
     Raises:
-        CitadelleError: when the latest data could not be restored from it, or there is no room.
+        CitadelleError: when the latest data could not be restored from it, or the disk is full.
     """
-    if not place.parent.is_dir():
-        raise CitadelleError(f"{place.parent} n'existe pas : le disque est-il monté ?")
+    if not path.parent.is_dir():
+        raise CitadelleError(f"{path.parent} n'existe pas : le disque est-il monté ?")
     source = Source(cluster)
     source.prepare(steps)
     if Patroni(cluster).leader():
         with steps.step("Dernier WAL au dépôt"):
             backups.flush_whole(cluster)
     if containers.health(cluster)[f"{source.node}-jobs"] in containers.RUNNING:
-        with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as tell:
-            backups.verify(cluster, tell)
+        with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as report:
+            backups.verify(cluster, report)
     else:
         console.print("[yellow]⚠[/] Le dépôt est arrêté : exporté sans « invoke backup.verify ».")
     found = source.survey(fallback=False)
@@ -61,27 +61,27 @@ def write(cluster: Cluster, place: Path, steps: Steps) -> Path:
     known = repository.read(found)
     for problem in (*backups.damage(known), *backups.holes(known, cluster.settings)):
         console.print(f"[yellow]⚠[/] {plain(problem)}")
-    place.mkdir(exist_ok=True)
-    # Another repository has other keys: its files do not complete this one's.
-    work = ExportSet.resumed(place / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
-    with steps.step("Sauvegardes et WAL") as tell:
-        _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), tell)
+    path.mkdir(exist_ok=True)
+    # Only the same repository may resume an export, because another one has different keys.
+    work = ExportSet.resumed(path / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
+    with steps.step("Sauvegardes et WAL") as report:
+        _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), report)
     names = [images.name(cluster.topology, stage) for stage in images.STAGES]
     with steps.step("Images du cluster"), _piped(*engine.images.save_command(*names)) as (_, saved):
         work.add(IMAGES, time.time(), saved, lambda _: None)
     notice = render.template("backup/export.txt.j2", s=cluster.settings, images=names)
     (work.folder / "LISEZMOI.txt").write_text(notice, encoding="utf-8")
-    with steps.step("Chaque fichier relu sur le disque") as tell:
+    with steps.step("Chaque fichier relu sur le disque") as report:
         total = sum(file.size for file in work.files.values())
-        work.seal(cluster.settings.backup_key, _counter(total, tell))
-    done = work.folder.rename(place / f"{cluster.name}-{datetime.now(UTC):%Y%m%d-%H%M%S}")
+        work.seal(cluster.settings.backup_key, _counter(total, report))
+    done = work.folder.rename(path / f"{cluster.name}-{datetime.now(UTC):%Y%m%d-%H%M%S}")
     os.sync()
     kept_images.remember(cluster, done)
     return done
 
 
 def _write_repository(
-    source: Source, work: ExportSet, until: tuple[int, float], tell: Callable[[str], None]
+    source: Source, work: ExportSet, until: tuple[int, float], report: Callable[[str], None]
 ) -> None:
     present = {name.removeprefix(REPOSITORY): file.size for name, file in work.files.items()}
     argv = source.reader().command(*pgbackrest.program("repository_files"), stdin=True)
@@ -91,23 +91,23 @@ def _write_repository(
         with tarfile.open(fileobj=answer, mode="r|", bufsize=2**20) as stream:
             total, free = int(stream.pax_headers["total"]), shutil.disk_usage(work.folder).free
             _refuse_full(work.folder.parent, free, total)
-            count = _counter(total, tell)
+            count = _counter(total, report)
             for member in stream:
                 if member.isfile() and (content := stream.extractfile(member)):
                     work.add(REPOSITORY + member.name, member.mtime, content, count)
         answer.read()
 
 
-def _refuse_full(place: object, free: int, needed: int) -> None:
+def _refuse_full(path: object, free: int, needed: int) -> None:
     if needed > free:
         raise CitadelleError(
-            f"{place} : {free >> 20} Mio libres, {needed >> 20} nécessaires au moins. Faites de la "
+            f"{path} : {free >> 20} Mio libres, {needed >> 20} nécessaires au moins. Faites de la "
             f"place ; {RESUME}."
         )
 
 
-def load(source: Source, place: Path, steps: Steps) -> None:
-    """Fill an empty repository from an export, and have its images if there are none here.
+def load(source: Source, path: Path, steps: Steps) -> None:
+    """Fill an empty repository from an export, and load its images if the engine lacks them.
 
     Raises:
         CitadelleError: for an export that is damaged or another cluster's, or a repository that
@@ -115,8 +115,8 @@ def load(source: Source, place: Path, steps: Steps) -> None:
     """
     cluster = source.cluster
     backups.require(cluster.topology)
-    found = ExportSet.opened(place, cluster.settings.backup_key)
-    load_images(cluster, place, steps)
+    found = ExportSet.opened(path, cluster.settings.backup_key)
+    load_images(cluster, path, steps)
     source.prepare(steps)
     for part, volume in source.volumes.items() if source.temporary else ():
         engine.volumes.create(volume, labels(cluster), owner=disk_layout.owner(part))
@@ -126,19 +126,19 @@ def load(source: Source, place: Path, steps: Steps) -> None:
         console.print("Le dépôt a déjà cet export.")
         return
     fetch.refuse_filled(source)
-    with steps.step("Sauvegardes et WAL de l'export") as tell:
-        _load_repository(source, found, tell)
+    with steps.step("Sauvegardes et WAL de l'export") as report:
+        _load_repository(source, found, report)
     writer.run("sh", "-c", f"cat > {ORIGIN}", stdin=identity.encode())
     fetch.read_back(source)
 
 
-def load_images(cluster: Cluster, place: Path, steps: Steps) -> None:
-    """Take the images of an export, unless the engine has the cluster's."""
+def load_images(cluster: Cluster, path: Path, steps: Steps) -> None:
+    """Load the images of an export, unless the engine already has the cluster's."""
     if images.ready(cluster.topology):
         return
-    found = ExportSet.opened(place, cluster.settings.backup_key)
+    found = ExportSet.opened(path, cluster.settings.backup_key)
     cluster.home.build.mkdir(exist_ok=True)
-    # A copy: the engine gets what was checked, whatever the disk gives the second time.
+    # Load from a copy, so that the engine gets the verified bytes even if the disk is faulty.
     with (
         steps.step("Images de l'export"),
         tempfile.NamedTemporaryFile(dir=cluster.home.build) as copy,
@@ -154,8 +154,8 @@ def load_images(cluster: Cluster, place: Path, steps: Steps) -> None:
         )
 
 
-def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], None]) -> None:
-    """Send the files as one tar stream; backup.info last, once all others were read whole."""
+def _load_repository(source: Source, found: ExportSet, report: Callable[[str], None]) -> None:
+    """Send the files as one tar stream, with backup.info last, after all others are verified."""
     files = [file for file in found.files.values() if file.name.startswith(REPOSITORY)]
     listing = ("find", PLACE, "-type", "f", "-printf", f"{REPOSITORY}%P %s %Ts\\n")
     present = {*source.writer().run(*listing).splitlines()}
@@ -163,7 +163,7 @@ def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], Non
     total = sum(file.size for file in files)
     free = int(source.writer().run("df", "--output=avail", "-B1", f"{PLACE}/backup").split()[-1])
     _refuse_full(source.node, free, total)
-    count = _counter(total, tell)
+    count = _counter(total, report)
     script = f"umask 027; exec tar --extract --directory={PLACE}"
     with _piped(*source.writer().command("sh", "-c", script, stdin=True)) as (stream, _):
         for file in sorted(files, key=lambda one: one.name.endswith("/backup.info")):
@@ -180,7 +180,7 @@ def _load_repository(source: Source, found: ExportSet, tell: Callable[[str], Non
 
 @contextmanager
 def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
-    """Yield the input and the output of a command; CitadelleError unless it ends well."""
+    """Yield the stdin and the stdout of a command. Raise CitadelleError if it fails."""
     pipe, whole = subprocess.PIPE, False
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
@@ -194,12 +194,12 @@ def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
             raise CitadelleError(f"Copie interrompue : {backups.reason(errors.read())} ; {RESUME}.")
 
 
-def _counter(total: int, tell: Callable[[str], None]) -> Callable[[int], None]:
+def _counter(total: int, report: Callable[[str], None]) -> Callable[[int], None]:
     start, done = time.monotonic(), 0
 
     def count(size: int) -> None:
         nonlocal done
         done += size
-        tell(jobs.shown(done, total, done, time.monotonic() - start))
+        report(jobs.shown(done, total, done, time.monotonic() - start))
 
     return count

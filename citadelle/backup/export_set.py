@@ -1,14 +1,14 @@
-"""The folder that `invoke backup.export` writes: files, and a manifest signed with BACKUP_KEY."""
+"""Read and write the folder of an export, whose manifest is signed with BACKUP_KEY."""
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import hmac
 import json
 import os
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, NamedTuple
@@ -18,7 +18,7 @@ from citadelle.model.parsing.variables import Secret
 
 MANIFEST, SIGNATURE = "manifeste.jsonl", "manifeste.hmac"
 REPOSITORY, IMAGES, PARTIAL = "depot/", "images.tar", ".partiel"
-# The names come from the repository's machine, which may be another's by now.
+# File names are validated because they come from the repository's host, which may be compromised.
 NAME = re.compile(
     rf"{re.escape(IMAGES)}|{REPOSITORY}(archive|backup)/main(/(?!\.\.?(/|$))[^/\0]+)+"
 )
@@ -26,7 +26,7 @@ CHUNK_BYTES = 2**20
 
 
 class File(NamedTuple):
-    """One line of the manifest; a removable disk may not keep the date by itself."""
+    """One line of the manifest. It records the mtime, which a removable disk may not keep."""
 
     name: str
     size: int
@@ -36,34 +36,34 @@ class File(NamedTuple):
 
 @dataclass
 class ExportSet:
-    """One export, whole or not."""
+    """A complete or partial export: a folder of files, and a manifest signed with BACKUP_KEY."""
 
     folder: Path
     files: dict[str, File] = field(default_factory=dict)
 
     @classmethod
     def resumed(cls, folder: Path) -> ExportSet:
-        """Return an export being written, with the files that it has whole."""
+        """Open an export for writing, keeping the files that were already written in full."""
         folder.mkdir(mode=0o700, exist_ok=True)
         (folder / MANIFEST).touch()
         found = cls(folder)
         for line in (folder / MANIFEST).read_bytes().splitlines():
-            with contextlib.suppress(ValueError, TypeError, OSError):  # a line cut short
+            with suppress(ValueError, TypeError, OSError):  # a line cut short
                 file = File(*json.loads(line))
                 if found.path(file.name).stat().st_size == file.size:
                     found.files[file.name] = file
         return found
 
     @classmethod
-    def opened(cls, place: Path, key: Secret) -> ExportSet:
-        """Return the export at a place, or the only one in it; CitadelleError unless it is ours."""
-        found = [*place.glob(SIGNATURE)] or sorted(place.glob(f"*/{SIGNATURE}"))
+    def opened(cls, parent: Path, key: Secret) -> ExportSet:
+        """Open the export at a path, or the only one under it, and verify its signature."""
+        found = [*parent.glob(SIGNATURE)] or sorted(parent.glob(f"*/{SIGNATURE}"))
         if len(found) != 1:
             listed = ", ".join(str(path.parent) for path in found)
             raise CitadelleError(
                 f"Plusieurs exports, nommez-en un : {listed}."
                 if found
-                else f"{place} : aucun export terminé (« invoke backup.export --to DOSSIER »)."
+                else f"{parent} : aucun export terminé (« invoke backup.export --to DOSSIER »)."
             )
         text = (found[0].parent / MANIFEST).read_bytes()
         if not hmac.compare_digest(_signature(text, key), found[0].read_bytes().strip()):
@@ -75,14 +75,14 @@ class ExportSet:
         return cls(found[0].parent, {file.name: file for file in rows})
 
     def path(self, name: str) -> Path:
-        """Return where a file is; CitadelleError for a name that leads elsewhere."""
+        """Return the path of a file. Raise CitadelleError if the name leads outside the export."""
         path = self.folder.resolve() / name
         if not NAME.fullmatch(name) or path.resolve() != path:
             raise CitadelleError(f"Nom de fichier refusé dans un export : {name}")
         return path
 
     def add(self, name: str, date: float, content: IO[bytes], count: Callable[[int], None]) -> None:
-        """Write a file, then its line."""
+        """Write a file, then append its line to the manifest."""
         path, digest = self.path(name), hashlib.sha256()
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as file:
@@ -94,7 +94,7 @@ class ExportSet:
             manifest.write(json.dumps(self.files[name]) + "\n")
 
     def read(self, name: str) -> Iterator[bytes]:
-        """Yield a file from the disk itself; CitadelleError before its end if it has changed."""
+        """Yield a file's chunks, bypassing the cache. If it is corrupt, raise before the last."""
         digest, left, last = hashlib.sha256(), self.files[name].size, b""
         with self.path(name).open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -108,7 +108,7 @@ class ExportSet:
         yield last
 
     def seal(self, key: Secret, count: Callable[[int], None]) -> None:
-        """Read every file back, then sign the manifest; a damaged one is left to write again."""
+        """Verify every file, then sign the manifest. A corrupt file is deleted, to be rewritten."""
         os.sync()
         for name in self.files:
             try:

@@ -1,4 +1,4 @@
-"""A lost repository, brought back from its copy on an SFTP server or in an S3 bucket."""
+"""Recover a lost backup repository from its copy on an SFTP server or in an S3 bucket."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PROGRAM = (*programs.command("backup/mirror.py"), "fetch")
 
 
 class UnusableError(CitadelleError):
-    """Nothing can be restored from what came back."""
+    """Nothing can be restored from the fetched copy."""
 
 
 def run(
@@ -34,11 +34,11 @@ def run(
     *,
     typed: str = "",
 ) -> None:
-    """Fill an empty repository from a copy, as that was at a moment; or attach to that work.
+    """Fill an empty repository from a copy, optionally as of a time, or follow a running fetch.
 
     Raises:
-        CitadelleError: when .env names no such copy, the repository is not empty, or what came
-            back cannot be restored.
+        CitadelleError: when .env names no such copy, the repository is not empty, or the fetched
+            copy cannot be restored.
     """
     kind, source = _kind(cluster, kind), Source(cluster)
     options = {"from": kind, "name": name, "at": typed or at}
@@ -54,9 +54,9 @@ def run(
             f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
             f"« docker rm --force {container} » l'arrête."
         )
-    with steps.step("Copie rendue par le second dépôt") as tell:
+    with steps.step("Copie rendue par le second dépôt") as report:
         with jobs.logged(container, follow=True) as rows:
-            end = jobs.watch(rows, tell)
+            end = jobs.watch(rows, report)
         if end or not engine.containers.get(container).running:
             engine.containers.remove(container)
         if error := end.get(
@@ -66,7 +66,7 @@ def run(
     try:
         read_back(source)
     except UnusableError as error:
-        # What this fetch wrote, and nothing that was there before.
+        # Delete only the files that this fetch wrote.
         written = ("find", PLACE, "-type", "f", "-newerct", work.created.isoformat())
         source.writer().run(*written, "-delete", seconds=backups.DAY)
         raise CitadelleError(
@@ -103,7 +103,7 @@ def _start(source: Source, container: str, kind: str, *arguments: str, request: 
 
 
 def refuse_filled(source: Source) -> None:
-    """Raise CitadelleError when there are backups already: they may be newer than a copy."""
+    """Raise CitadelleError if the repository has backups, which may be newer than the copy."""
     if not source.is_empty():
         raise CitadelleError(
             f"{source.node} garde déjà des sauvegardes : rien n'a été touché. Pour prendre quand "
@@ -114,7 +114,7 @@ def refuse_filled(source: Source) -> None:
 
 
 def read_back(source: Source) -> None:
-    """Show what can be restored; CitadelleError when nothing can."""
+    """Print what can be restored, or raise CitadelleError if nothing can."""
     try:
         found = source.survey()
     except CitadelleError as error:

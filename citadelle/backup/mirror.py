@@ -1,4 +1,4 @@
-"""The copies of the repository, on SFTP and S3: how fresh they are, and whether S3 locks them."""
+"""Report the age of the repository's SFTP and S3 copies, and the state of S3's object lock."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from citadelle.backup.repository import Repository
 from citadelle.base.numbers import duration
 from citadelle.model.topology import Topology
 
-# As the alert CopieEnRetard.
+# This is the threshold of the CopieEnRetard alert.
 OLD_SECONDS = 3600
 NAMES = {"sftp": ("le second dépôt", "mirror"), "s3": ("le bucket S3", "s3")}
 

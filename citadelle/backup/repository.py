@@ -1,4 +1,4 @@
-"""The repository of backups as it is: what can be restored, and what cannot."""
+"""Read the state of the backup repository, and work out which periods PITR can reach."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from citadelle.clients import pgbackrest, postgres
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
-# When the primary last failed to archive. When something last arrived, only the repository knows:
-# PostgreSQL takes WAL that is given up for archived.
+# This returns the time of the primary's last archiving failure. Only the repository knows the last
+# success, because PostgreSQL counts dropped WAL as archived.
 FAILED = """
 SET statement_timeout = '2s';
 SELECT extract(epoch FROM last_failed_time) FROM pg_stat_archiver
@@ -36,17 +36,17 @@ class Backup:
     first: int
     last: int
     error: bool
-    # PostgreSQL's major version; a repository of an earlier version of the project does not say.
+    # This is PostgreSQL's major version, which a repository of an earlier release does not report.
     version: str = ""
-    # Why it cannot be restored, in French.
+    # This says, in French, why the backup cannot be restored.
     damage: str = ""
-    # It lies on no branch that the cluster was on.
+    # An abandoned backup is on a timeline outside the cluster's history.
     abandoned: bool = False
 
 
 @dataclass(frozen=True)
 class Span:
-    """A time to every moment of which the data can go back."""
+    """A period in which every point in time can be restored."""
 
     start: datetime
     end: datetime
@@ -54,9 +54,9 @@ class Span:
 
 @dataclass(frozen=True)
 class Drill:
-    """The last backup that was restored to see; ``problems`` are in French.
+    """The result of the last restore drill, with its ``problems`` in French.
 
-    ``seconds`` is how long its data took to serve, if somebody noted it.
+    ``seconds`` is the time until the restored data could be served, if it was recorded.
     """
 
     date: datetime
@@ -66,32 +66,32 @@ class Drill:
 
 @dataclass(frozen=True)
 class Repository:
-    """What there is: backups, oldest first, and the holes in the archives."""
+    """The state of the repository: its backups, oldest first, and the gaps in its WAL archive."""
 
     backups: tuple[Backup, ...]
     gaps: tuple[dict[str, float], ...]
-    # When the last segment of WAL arrived.
+    # The last WAL segment arrived at this time.
     archived: datetime | None
-    # For how long the primary has been failing to send any, in seconds.
+    # The primary has been failing to archive for this many seconds.
     failing: int | None = None
-    # When the repository was made, and when somebody last restored from it to see.
+    # These are the repository's creation time and its last restore drill.
     since: datetime | None = None
     drill: Drill | None = None
-    # When `pgbackrest verify` last ran, and what it found beside damaged backups.
+    # These are the last `pgbackrest verify`'s time and its findings other than damaged backups.
     verified: datetime | None = None
     damaged_wal: tuple[str, ...] = ()
     unexplained: bool = False
-    # What docker/backup/mirror.py says of each copy.
+    # docker/backup/mirror.py reports this state for each copy.
     copies: dict[str, dict[str, Any]] = field(default_factory=dict)
     branches: timelines.Timelines | None = None
-    # By node, a file in which a backup has read a damaged page.
+    # This maps a node to a file in which a backup has read a damaged page.
     damaged_nodes: dict[str, str] = field(default_factory=dict)
-    # Why the last backup failed; whether its disk is full.
+    # These tell why the last backup failed, and whether the repository's disk is full.
     failure: str = ""
     full: bool = False
 
     def spans(self) -> list[Span]:
-        """Return every time that can be restored, oldest first, those that touch made one."""
+        """Return the restorable periods, oldest first, merging those that overlap."""
         found: list[Span] = []
         for backup in (one for one in self.backups if not (one.damage or one.abandoned)):
             end = self._reaches(backup)
@@ -102,7 +102,7 @@ class Repository:
         return found
 
     def _reaches(self, backup: Backup) -> datetime:
-        """Return up to when WAL can be replayed on a backup: the next hole, or the newest."""
+        """Return how far WAL can be replayed on a backup: to the next gap, or to the end."""
         for gap in self.gaps:
             if gap["next"] > backup.last + 1:
                 return max(_moment(gap["since"]), backup.stop)
@@ -116,7 +116,7 @@ def _moment(seconds: float) -> datetime:
 def observe(
     topology: Topology, leader: str | None = None, seconds: float = pgbackrest.LOOK_SECONDS
 ) -> Repository | None:
-    """Return what the repository holds; None when there is none, or it does not answer."""
+    """Return the repository's state, or None if there is no repository or it does not answer."""
     if not topology.backup:
         return None
     try:
@@ -126,7 +126,7 @@ def observe(
 
 
 def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
-    """Return what `keeper.py state` says; ``failed_at`` is when the primary last could not send."""
+    """Parse the output of `keeper.py state`. ``failed_at`` is the last archiving failure."""
     backups = tuple(
         Backup(
             row["label"],
@@ -143,7 +143,7 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
     silent = failed_at is not None and archived is not None and failed_at > archived.timestamp()
     late = int((datetime.now(UTC) - archived).total_seconds()) if silent and archived else None
     since = _moment(found["since"]) if found.get("since") else None
-    last = found.get("drill")  # a repository of an earlier version says neither
+    last = found.get("drill")  # an earlier release reports neither field
     return Repository(
         backups,
         tuple(found["gaps"]),
@@ -167,7 +167,7 @@ def _drill(last: dict[str, Any]) -> Drill:
 
 
 def as_json(repository: Repository | None) -> dict[str, Any] | None:
-    """Return what `invoke status --json` says: the last backup, and what can be restored."""
+    """Return the backup section of `invoke status --json`."""
     if repository is None:
         return None
     stops = [backup.stop.isoformat() for backup in repository.backups]
@@ -194,14 +194,14 @@ def failed(topology: Topology, leader: str | None) -> float | None:
     if leader is None:
         return None
     try:
-        said = postgres.run_sql(topology, leader, FAILED, seconds=6).strip()
+        output = postgres.run_sql(topology, leader, FAILED, seconds=6).strip()
     except CitadelleError:
         return None
-    return float(said) if said else None
+    return float(output) if output else None
 
 
 def refuse_unreachable(repository: Repository, to: datetime, settings: Settings) -> None:
-    """Raise CitadelleError, with the nearest moments, when the data cannot go back to this one."""
+    """Raise CitadelleError, with the nearest restorable times, if PITR cannot reach ``to``."""
     spans = repository.spans()
     if any(span.start <= to <= span.end for span in spans):
         return
@@ -219,5 +219,5 @@ def refuse_unreachable(repository: Repository, to: datetime, settings: Settings)
 
 
 def shown(moment: datetime, settings: Settings) -> str:
-    """Return a moment as people write it, in the time zone of .env."""
+    """Format a time for the operator, in the time zone of .env."""
     return f"{moment.astimezone(ZoneInfo(settings.time_zone)):%d/%m/%Y %H:%M:%S}"

@@ -1,4 +1,4 @@
-"""The volumes of a repository, read by short-lived containers: the cluster need not run."""
+"""Access a backup repository's volumes from one-off containers, even while the cluster is down."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ PLACE = "/var/lib/pgbackrest"
 
 @dataclass(frozen=True)
 class Source:
-    """The cluster's repository; or, ``temporary``, one that holds an export for a restored copy."""
+    """The cluster's repository, or a ``temporary`` one that holds an export for a side copy."""
 
     cluster: Cluster
     temporary: bool = False
 
     @property
     def node(self) -> str:
-        """The node on whose machine it is."""
+        """The backup node whose machine hosts the repository."""
         return self.cluster.topology.backup[0]
 
     @property
     def volumes(self) -> dict[str, str]:
-        """Its volumes, by their folder in the repository."""
+        """The repository's volumes, by their folder in the repository."""
         own = f"{self.node}-{COPY}-{{}}" if self.temporary else f"{{}}-{self.node}"
         return {
             part: self.cluster.topology.there(f"{self.cluster.name}_{own.format(part)}", self.node)
@@ -43,7 +43,7 @@ class Source:
 
     @property
     def read_only(self) -> list[Volume]:
-        """What to mount to read it, with its key."""
+        """The read-only mounts of the repository and of its encryption key."""
         key = Volume(
             f"{self.cluster.name}_conf-{self.node}-{COPY}", "/etc/citadelle", read_only=True
         )
@@ -56,7 +56,7 @@ class Source:
         return self.cluster.topology.there(images.name(self.cluster.topology, stage), self.node)
 
     def prepare(self, steps: Steps) -> None:
-        """Have the images and the key that read it; no container of the cluster is touched."""
+        """Provide the images and the key needed to read it, without touching any container."""
         cluster = self.cluster
         backups.require(cluster.topology)
         pki.require_own(cluster)
@@ -67,12 +67,12 @@ class Source:
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), [reader])
 
     def reader(self) -> Confined:
-        """Return a container that reads it; what it prints is in no log of the engine."""
+        """Return a container that reads the repository. The engine does not log its output."""
         mounts: list[Mount] = [*self.read_only, Tmpfs()]
         return Confined(self._image("pg"), user="postgres", mounts=mounts, logged=False)
 
     def writer(self, *more: Volume) -> Confined:
-        """Return a container that writes it, without its key; PostgreSQL's group reads that."""
+        """Return a container without the key that writes files readable by PostgreSQL's group."""
         user = f"{UID[Role.MIRROR]}:{UID[Role.PG]}"
         mounts: list[Mount] = [*self._mounts(read_only=False), Tmpfs(), *more]
         return Confined(self._image("mirror"), user=user, mounts=mounts)
@@ -80,19 +80,19 @@ class Source:
     def survey(
         self, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
     ) -> dict[str, Any]:
-        """Return its state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
+        """Return the state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
         wanted = {"target": to.timestamp() if to else None, "fallback": fallback}
         wanted |= {"timeline": timeline, "leader": self.leader()}
         argv = (*pgbackrest.program("restore_plan"), json.dumps(wanted))
         return dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
 
     def leader(self) -> int:
-        """Return the timeline of the primary that holds the lock and archives here; else 0."""
+        """Return the timeline of the leader that archives to this repository, or 0 if none does."""
         patroni = Patroni(self.cluster)
         leader = None if self.temporary else patroni.leader()
         return int(patroni.state(leader).get("timeline") or 0) if leader else 0
 
     def is_empty(self) -> bool:
-        """Tell whether it lacks what makes a repository, as after an interrupted copy into it."""
+        """Tell whether backup.info is missing, as in a new or partly copied repository."""
         found = self.writer().run("find", PLACE, "-maxdepth", "3", "-name", "backup.info")
         return not found.strip()

@@ -1,4 +1,4 @@
-"""Which timeline is the cluster's, as the repository tells (docker/backup/timelines.py)."""
+"""Read from the repository which timeline is the cluster's (see docker/backup/timelines.py)."""
 
 from __future__ import annotations
 
@@ -13,12 +13,15 @@ from citadelle.model.topology import Topology
 
 @dataclass(frozen=True)
 class Timelines:
-    """``strays`` never held the leader lock; of ``rivals`` nobody knows. Each with its last WAL."""
+    """The archived timelines. ``strays`` and ``rivals`` give the time of each one's last WAL.
+
+    A stray never held the leader lock. Among rivals, it is unknown which one held it.
+    """
 
     current: int
-    # The LSN at which each of its ancestors ends.
+    # Each ancestor of the current timeline ends at this LSN.
     ends: dict[int, int]
-    # Where its archived WAL ends.
+    # The archived WAL of the current timeline ends at this LSN.
     lsn: int
     free: int
     strays: dict[int, datetime]
@@ -26,7 +29,7 @@ class Timelines:
 
 
 def read(state: dict[str, Any]) -> Timelines | None:
-    """Return them from what `keeper.py state` says; an earlier release says nothing."""
+    """Parse the timelines of `keeper.py state`. Return None if an earlier release omits them."""
     if not (found := state.get("timelines")):
         return None
     strays, rivals = (
@@ -39,7 +42,7 @@ def read(state: dict[str, Any]) -> Timelines | None:
 
 
 def observe(topology: Topology) -> Timelines | None:
-    """Return them; None without a repository that answers."""
+    """Return the timelines, or None if there is no repository or it does not answer."""
     try:
         return (
             read(pgbackrest.state(topology, 6 * pgbackrest.LOOK_SECONDS))

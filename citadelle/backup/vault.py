@@ -1,7 +1,7 @@
-"""What nothing can recreate, in one file under a passphrase: secrets, authorities, places.
+"""Save and restore the secrets, CAs and inventory in one passphrase-encrypted file, the vault.
 
-An age file (age-encryption.org) that holds a tar archive: `age --decrypt` and `tar` open it where
-this project is not.
+The vault is a tar archive encrypted with age (age-encryption.org), so `age --decrypt` and `tar` can
+open it without Citadelle.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from citadelle.base.workspace import Home
 from citadelle.deploy.freshness import today
 
 COMMAND = "« invoke vault.export »"
-# age's own scrypt makes each guess cost a second; four words of a dictionary are as long.
+# Four dictionary words reach this length, and age's scrypt makes each guess cost a second.
 SHORTEST = 16
-# The files of a cluster weigh some hundred kilobytes.
+# The files of a cluster total a few hundred kilobytes.
 LARGEST_BYTES = 64 * 1024 * 1024
 
 
 def contents(home: Home) -> dict[str, Path]:
-    """Return the files to keep, by their name below the home."""
-    found = (*_alone(home), *sorted(home.pki.glob("*/*")), *sorted(home.mirror.glob("*")))
-    kept = (path for path in found if path.is_file() and _kept(home, path))
+    """Return the files that belong in the vault, by their path relative to the home."""
+    found = (*_single_files(home), *sorted(home.pki.glob("*/*")), *sorted(home.mirror.glob("*")))
+    kept = (path for path in found if path.is_file() and _is_allowed(home, path))
     return {str(path.relative_to(home.path)): path for path in kept}
 
 
-def _alone(home: Home) -> tuple[Path, ...]:
-    """Return those that lie in no folder of the certificates'."""
+def _single_files(home: Home) -> tuple[Path, ...]:
+    """Return the vault's files that are outside the PKI and mirror folders."""
     return (
         home.env_file,
         home.machines,
@@ -45,21 +45,21 @@ def _alone(home: Home) -> tuple[Path, ...]:
         home.takeover,
         home.upgrade,
         home.identity,
-        # Of the house's own servers (SYSLOG_CA, ALERT_CA), where the docs have them put.
+        # The docs have the CAs of the site's own servers (SYSLOG_CA, ALERT_CA) put here.
         *sorted(home.path.glob("*.crt")),
     )
 
 
-def _kept(home: Home, path: Path) -> bool:
-    """Tell whether a vault may hold this: whoever made one could otherwise write anywhere."""
+def _is_allowed(home: Home, path: Path) -> bool:
+    """Tell whether a vault may hold this path. Otherwise a forged vault could write anywhere."""
     certificate = path.parent.parent == home.pki and path.suffix in (".crt", ".key")
-    house = path.parent == home.path and path.suffix == ".crt"
-    known = certificate or house or path.parent == home.mirror
-    return path in _alone(home) or (known and ".." not in path.parts)
+    site_ca = path.parent == home.path and path.suffix == ".crt"
+    known = certificate or site_ca or path.parent == home.mirror
+    return path in _single_files(home) or (known and ".." not in path.parts)
 
 
 def export(home: Home, passphrase: str, target: Path) -> list[str]:
-    """Write the vault, read it again as it lies there, and return the names in it.
+    """Write the vault, verify it by reading it back, and return the names of its files.
 
     Raises:
         CitadelleError: for a short passphrase, or when there is nothing to keep.
@@ -70,20 +70,20 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
         raise CitadelleError("Rien à garder : ni .env ni certificats (« invoke certs »).")
     kept = {name: path.read_bytes() for name, path in contents(home).items()}
     files.replace(target, pyrage.passphrase.encrypt(_archive(kept), passphrase), 0o600)
-    if _opened(target, passphrase) != kept:
+    if _decrypt(target, passphrase) != kept:
         raise CitadelleError(f"{target} ne rend pas ce qu'on y a mis : disque défaillant ?")
     _remember(home, kept)
     return list(kept)
 
 
 def restore(home: Home, passphrase: str, source: Path) -> list[str]:
-    """Put back what a vault holds, and return the names written; what is there already stays.
+    """Restore the missing files from a vault and return their names. Existing files are kept.
 
     Raises:
-        CitadelleError: with nothing written, for a wrong passphrase, or when a file is there with
-            other contents.
+        CitadelleError: before writing anything, if the passphrase is wrong or an existing file has
+            different contents.
     """
-    kept = _opened(source, passphrase)
+    kept = _decrypt(source, passphrase)
     there = {name: path.read_bytes() for name, path in contents(home).items()}
     if other := [name for name, data in there.items() if kept.get(name) != data]:
         shown = ", ".join(other[:3]) + (f" et {len(other) - 3} de plus" if other[3:] else "")
@@ -99,7 +99,7 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
 
 
 def advice(home: Home) -> str | None:
-    """Say what the last vault lacks, in French; None when it holds everything."""
+    """Return, in French, what the last vault lacks, or None if it is up to date."""
     if not home.vault.is_file():
         return f"Aucun coffre : les secrets et les autorités ne sont qu'ici ({COMMAND})."
     last = json.loads(home.vault.read_bytes())
@@ -122,8 +122,8 @@ def _archive(kept: Mapping[str, bytes]) -> bytes:
     return buffer.getvalue()
 
 
-def _opened(source: Path, passphrase: str) -> dict[str, bytes]:
-    """Return the files of a vault by name; CitadelleError when it is none of ours."""
+def _decrypt(source: Path, passphrase: str) -> dict[str, bytes]:
+    """Return the files of a vault by name. Raise CitadelleError if it is not a valid vault."""
     if source.stat().st_size > LARGEST_BYTES:
         raise CitadelleError(f"{source} est trop grand pour un coffre.")
     try:
@@ -139,7 +139,7 @@ def _opened(source: Path, passphrase: str) -> dict[str, bytes]:
             kept = {name: file.read() for name, file in found.items() if file}
     except tarfile.TarError:
         kept, found = {}, {"aucune archive": None}
-    if strange := [n for n in found if n not in kept or not _kept(Home(Path()), Path(n))]:
+    if strange := [n for n in found if n not in kept or not _is_allowed(Home(Path()), Path(n))]:
         raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({strange[0]}).")
     return kept
 

@@ -1,4 +1,4 @@
-"""Short-lived containers that can do nothing but what they are started for."""
+"""Run one-off containers that have only the privileges that their task needs."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from citadelle.clients.engine import cli, hosts, podman, proxies
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.machine import LocatedName, Machine
 
-# What root needs, and no more, to write files that belong to others.
+# Root needs exactly these capabilities to write files that belong to other users.
 WRITE_ANY = ("CHOWN", "DAC_OVERRIDE", "FOWNER")
-# Over the image's labels: whoever lists the cluster's containers does not see this one.
+# These override the image's labels, so that the container is not listed as the cluster's.
 UNLISTED = {"cluster": "", "ca": ""}
-# Whoever serves applications goes first, with 1024.
+# Containers that serve applications keep the default of 1024 CPU shares and get priority.
 LOW_SHARES = 128
 
 
 @dataclass(frozen=True)
 class Volume:
-    """Without a name, one that goes with the container; ``bare``, the image never fills it."""
+    """A volume mount, anonymous without a name. With ``nocopy``, the image never populates it."""
 
     name: str
     place: str
@@ -36,7 +36,7 @@ class Volume:
 
 @dataclass(frozen=True)
 class Bind:
-    """A file or a directory of the machine."""
+    """A bind mount of a host file or directory."""
 
     source: str
     place: str
@@ -50,7 +50,7 @@ class Bind:
 
 @dataclass(frozen=True)
 class Tmpfs:
-    """A directory in memory; with an ``owner``, the container's account, it is that one's alone."""
+    """A tmpfs mount. If ``owner`` (the container's UID) is set, only that user can access it."""
 
     place: str = "/tmp"  # noqa: S108  # in the container
     owner: int | None = None
@@ -66,12 +66,12 @@ Mount = Volume | Bind | Tmpfs
 
 @dataclass(frozen=True)
 class Confined:
-    """A container without network, rights or a place to write, but for what is said here.
+    """A container with no network, capabilities or writable path, unless a field grants them.
 
-    ``user`` is the image's own when empty; ``rights`` are the capabilities that are left.
-    ``inherited`` variables get our values without showing in a command line; one that
-    ``downloads`` gets the proxies. Unless ``logged``, the engine keeps no copy of its output.
-    ``beside`` is a container whose processes it sees; ``ports`` are ADDRESS:PORT:INNER.
+    An empty ``user`` means the image's user, and ``rights`` are the capabilities to keep.
+    ``inherited`` variables take our values without appearing on a command line, and ``downloads``
+    passes the HTTP proxies. The engine keeps the output only if ``logged``. ``beside`` names a
+    container whose PID namespace is shared. ``ports`` are ADDRESS:PORT:INNER.
     """
 
     image: str
@@ -100,7 +100,7 @@ class Confined:
     ports: Sequence[str] = ()
 
     def command(self, program: str, *arguments: str, stdin: bool = False) -> list[str]:
-        """Return a command line for a pipe or a terminal; the container goes with its program."""
+        """Return a ``docker run --rm`` command line, for use with a pipe or a terminal."""
         return cli.command(
             "run", "--rm", *cli.options(interactive=stdin), *self._argv(program, arguments)
         )
@@ -113,25 +113,25 @@ class Confined:
         seconds: float = cli.PATIENCE_SECONDS,
         aloud: bool = False,
     ) -> str:
-        """Run a program and return its output; ``aloud``, the operator sees its messages."""
+        """Run a program and return its output. With ``show_stderr``, the operator sees stderr."""
         argv = (*cli.options(interactive=stdin is not None), *self._argv(program, arguments))
         return cli.docker("run", "--rm", *argv, stdin=stdin, seconds=seconds, aloud=aloud)
 
     def spawn(self, program: str, *arguments: str) -> LocatedName:
-        """Start a program and return its container at once, which goes with it."""
-        said = cli.docker("run", "--rm", "--detach", *self._argv(program, arguments))
-        return LocatedName(said.strip(), engine.where(self.image))
+        """Start a program in the background and return its container, which is removed on exit."""
+        output = cli.docker("run", "--rm", "--detach", *self._argv(program, arguments))
+        return LocatedName(output.strip(), engine.where(self.image))
 
     def detach(self, name: str, program: str, *arguments: str) -> None:
-        """Start a program (none: the image's); its container and its log stay after it."""
+        """Start a program (by default the image's), and keep its container and log on exit."""
         cli.docker("run", "--detach", f"--name={name}", *self._argv(program, arguments))
 
     def create(self, program: str) -> None:
-        """Make the container, and start nothing."""
+        """Create the container without starting it."""
         cli.docker("create", *self._argv(program, ()))
 
     def _argv(self, program: str, arguments: Sequence[str]) -> list[str]:
-        # An image that is not there is no stranger's, by the same name.
+        # Never pull: a registry could hold someone else's image under the same name.
         return [
             "--pull=never",
             *self._options(),
@@ -183,17 +183,17 @@ class Confined:
         return self._mounts(Tmpfs)
 
     def _selinux(self) -> Iterator[str]:
-        """Yield a pod's level for who joins it; no label for who mounts what must keep its own."""
-        machine, (mode, _, holder) = engine.where(self.image), self.network.partition(":")
+        """Yield the SELinux option: no label with a bind mount, else the joined pod's level."""
+        machine, (mode, _, owner) = engine.where(self.image), self.network.partition(":")
         if self._mounts(Bind):
             yield "label=disable"
         elif mode == "container" and engine.system.has_selinux(machine):
-            level = engine.containers.get(LocatedName(holder, machine)).selinux_level
+            level = engine.containers.get(LocatedName(owner, machine)).selinux_level
             yield f"label=level:{level or 's0'}"
 
 
 def labels(cluster: Cluster, **more: str) -> dict[str, str]:
-    """Return the labels that mark an object as the cluster's: `destroy` finds it by them."""
+    """Return the labels that mark an object as the cluster's, so that `destroy` finds it."""
     return {
         "cluster": cluster.name,
         "ca": pki.fingerprint(cluster.home),
@@ -205,6 +205,6 @@ def labels(cluster: Cluster, **more: str) -> dict[str, str]:
 def owned(
     cluster: Cluster, kind: str, machines: Sequence[Machine] = (), **more: str | None
 ) -> list[str]:
-    """Return the names of the cluster's objects of a kind (container, volume...), wherever."""
+    """Return the names of the cluster's objects of one kind, by default on every machine."""
     found = {"cluster": cluster.name, "ca": pki.fingerprint(cluster.home)}
     return engine.names(kind, machines=machines or cluster.topology.machines, **(found | more))

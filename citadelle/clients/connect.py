@@ -1,4 +1,4 @@
-"""How an application connects: both hosts, verify-full, its own account; nothing else."""
+"""Connect as an application does: to every endpoint, with verify-full and its own account."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from citadelle.model.cluster import Cluster
 
 # A new connection through two proxies takes milliseconds; during a failover, seconds.
 CONNECT_SECONDS = 5
-# Who only looks (`invoke status`) does not wait for a failover; libpq takes 2 s at least.
+# Read-only probes (`invoke status`) do not wait for a failover. libpq's minimum is 2 s.
 LOOK_SECONDS = 2
 # A commit reaches the asynchronous replica in milliseconds at rest.
 REPLICATION_SECONDS = 10
-# A transaction that writes to the log and leaves no object: the database is the application's.
+# This transaction writes WAL but creates no object, as the database is the application's.
 WRITE = "SELECT pg_current_xact_id()::text FROM pg_logical_emit_message(true, 'citadelle', '')"
-# pg_xact_status() refuses the number of a transaction that a replica has not heard of yet.
+# pg_xact_status() rejects a transaction ID that the replica has not seen yet.
 SEEN = """
 SELECT pg_xact_status(written) FROM (SELECT %s::xid8 AS written) AS asked
 WHERE written < pg_snapshot_xmax(pg_current_snapshot())
@@ -26,14 +26,14 @@ WHERE written < pg_snapshot_xmax(pg_current_snapshot())
 
 
 def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
-    """Return libpq's parameters for one service: ``rw``, ``ro``, ``pooled``...
+    """Return libpq's connection parameters for one service.
 
-    ... or one of the pooler's other databases, ``pooled_ro`` and ``pooled_session``.
+    The services are ``rw``, ``ro``, ``pooled``, ``pooled_ro`` and ``pooled_session``.
     """
     s = cluster.settings
     pooled = service.startswith("pooled")
-    entrance = "pooled" if pooled else service
-    points = [e for e in cluster.topology.endpoints if e.service == entrance]
+    endpoint = "pooled" if pooled else service
+    points = [e for e in cluster.topology.endpoints if e.service == endpoint]
     return {
         "host": ",".join(e.host for e in points),
         "port": ",".join(str(e.port) for e in points),
@@ -44,33 +44,33 @@ def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
         "sslrootcert": str(pki.trust_file(cluster.home, "server")),
         "connect_timeout": CONNECT_SECONDS,
         "gssencmode": "disable",
-        # Whatever the operator's account has for its own use: ~/.postgresql, PGOPTIONS.
+        # Ignore the operator's personal settings in ~/.postgresql and PGOPTIONS.
         "sslcertmode": "disable",
         "options": "",
     }
 
 
 def connection(cluster: Cluster, service: str) -> psycopg.Connection[Any]:
-    """Open one connection in autocommit; psycopg.Error when it is refused."""
+    """Open a connection in autocommit mode, or raise psycopg.Error."""
     return psycopg.connect(**parameters(cluster, service), autocommit=True)
 
 
 def refused_by(cluster: Cluster, pooler: str) -> str | None:
-    """Return what a pooler says to an application that it refuses; None when it does not."""
+    """Return the error with which a pooler rejects the application, or None."""
     point = cluster.topology.endpoint("pooled", pooler)
-    place = {"host": point.host, "port": point.port, "connect_timeout": LOOK_SECONDS}
+    address = {"host": point.host, "port": point.port, "connect_timeout": LOOK_SECONDS}
     try:
-        psycopg.connect(**parameters(cluster, "pooled") | place).close()
+        psycopg.connect(**parameters(cluster, "pooled") | address).close()
     except psycopg.OperationalError as error:
-        # Silence is no refusal: it may be paused, or the primary just changes.
+        # A timeout is not a refusal: the pooler may be paused, or a failover may be under way.
         return str(error).partition("FATAL:")[2].strip() or None
     return None
 
 
 def round_trip(cluster: Cluster) -> None:
-    """Commit through one entrance of the application and see it through the others.
+    """Commit through one application endpoint and wait to see the commit through the others.
 
-    With POOLING=strict, the application has no other entrances than the poolers'.
+    With POOLING=strict, the application can use only the poolers' endpoints.
     """
     strict = cluster.settings.pooling == "strict"
     writer, *readers = ("pooled", "pooled_ro") if strict else ("rw", "pooled", "ro", "pooled_ro")
@@ -81,14 +81,14 @@ def round_trip(cluster: Cluster) -> None:
 
 
 def write(cluster: Cluster, service: str) -> str:
-    """Commit one transaction through a R/W entrance and return its number."""
+    """Commit one transaction through a read-write endpoint and return its ID."""
     with connection(cluster, service) as rw:
         [(written,)] = rw.execute(WRITE).fetchall()
     return str(written)
 
 
 def _await_commit(reader: psycopg.Connection[Any], written: str) -> None:
-    """Look until the transaction is seen; a replica may be a moment late."""
+    """Poll until the transaction is visible, since a replica may lag briefly."""
 
     def missing() -> str | None:
         row = reader.execute(SEEN, [written]).fetchone()

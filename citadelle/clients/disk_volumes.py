@@ -1,8 +1,8 @@
-"""Volumes on dedicated disks: where each one is, and what a short-lived container does to them.
+"""Create, inspect, copy and delete volumes on dedicated disks, using one-off containers.
 
-A volume has the same name wherever it is. On a disk it is a bind of a folder that only exists
-there, so the engine starts nothing on it while the disk is not mounted. A *place* is a mount point,
-or ENGINE for the engine's own storage. Volumes are named without the cluster's name.
+A volume keeps its name wherever it is stored. On a disk, it is a bind mount of a folder that exists
+only there, so no container starts on it while the disk is unmounted. A *location* is a mount point,
+or ENGINE for the engine's own storage. Volume names omit the cluster's prefix.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from citadelle.model.topology import disk_layout
 from citadelle.model.topology.machine import LocatedName, Machine
 
 ENGINE = ""
-# Beside a volume that moves: its copy, the record that the copy replaces it, and what it was.
+# During a move, these prefixes name the copy, the marker of the switch to it, and the old data.
 COPY, SWITCH, FORMER = "copie-", "bascule-", "ancien-"
 PROGRAM = ROOT / "docker/postgres/disks.py"
-# To count or delete the files of terabytes.
+# Measuring or deleting terabytes of files can take this long.
 SECONDS = 24 * 3600
-# What a file system has by itself.
+# A file system may contain these entries even when it is unused.
 NOTHING = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
-# What the engine says of a path that is not there; the kernel, of a disk that is dead but mounted.
+# The first error is the engine's for a missing path, the second the kernel's for a dead disk.
 GONE = ("bind source path does not exist", "input/output error")
-# What it says of the pods' image of release c34f391, which has no Python.
+# The engine reports this for the pod image of release c34f391, which has no Python.
 NO_PYTHON = "executable file not found"
 # $1: the cluster's folder. A mount point shows the root of its file system, or a Btrfs subvolume.
 SURVEY = """
@@ -49,17 +49,17 @@ print(json.dumps({
     "folders": {n: not os.path.isdir(p) or bool(os.listdir(p)) for n, p in paths.items()},
 }))
 """
-# $1: the cluster's folder, closed to the machine's accounts; $2: the volume's; then its owner,
-# group, mode and SELinux label.
+# $1 is the cluster's folder, which host accounts cannot read. $2 is the volume's folder, and $3 to
+# $6 are its owner, group, mode and SELinux label.
 MAKE = """
 install -d -m 700 "$1"
 [ -d "$2" ] || install -d -o "$3" -g "$4" -m "$5" "$2"
 [ -z "$6" ] || [ "$(stat -c %C "$2")" = "$6" ] || chcon -RPh "$6" "$2"
 sync -f .
 """
-# That of the engine's own volumes (container-selinux, container.fc).
+# The engine gives this label to its own volumes (container-selinux, container.fc).
 SELINUX_LABEL = "system_u:object_r:container_file_t:s0"
-# $1 becomes $2, unless it has already; nothing that holds a file is ever replaced.
+# Rename $1 to $2, unless that is already done. A folder that contains a file is never replaced.
 RENAME = """
 if [ -e "$1" ]; then
   [ "$(realpath "$1")" = "/disk/$1" ]
@@ -68,14 +68,14 @@ if [ -e "$1" ]; then
 fi
 sync -f "$2"
 """
-# The same, unless $2 is filled already: $1 is then what the engine made again by itself.
+# Rename likewise, unless $2 already has files: $1 is then a folder that the engine recreated.
 RETIRE = f'[ -z "$(ls -A "$2")" ] || exit 0{RENAME}'
 ERASE = 'rm -rf --one-file-system -- "$2"; rmdir --ignore-fail-on-non-empty -- "$1"'
 
 
 @dataclass(frozen=True)
 class Survey:
-    """What a path holds: others' files, and the cluster's folders, filled or not."""
+    """The contents of a path: unrelated files, and whether each cluster folder has data."""
 
     mounted: bool
     others: list[str]
@@ -95,7 +95,7 @@ class Store:
         return LocatedName(f"{self.cluster}_{volume}", self.machine)
 
     def places(self) -> dict[str, str]:
-        """Return the place of each volume, as the engine has it."""
+        """Return the location of each volume, according to its label in the engine."""
         found = engine.volumes.find(self.machine, cluster=self.cluster, ca=self.ca)
         return {one.name.removeprefix(self.name("")): one.labels.get("disk", "") for one in found}
 
@@ -104,25 +104,27 @@ class Store:
         return engine.labels_of("volume", self.name(volume))
 
     def users(self, volume: str) -> list[str]:
-        """Return the containers that name a volume."""
+        """Return the containers that reference a volume."""
         return engine.containers.using(self.name(volume))
 
     def _helper(self, *mounts: Mount) -> Confined:
         if not (image := keeper.image(self.cluster, self.machine)):
             raise CitadelleError(f"{self.machine.name} n'a pas d'image du cluster : « invoke up ».")
-        # FSETID: a folder's set-group-ID bit is copied too.
+        # FSETID is needed to copy a folder's set-group-ID bit.
         return Confined(
             image, user=0, rights=(*WRITE_ANY, "FSETID"), mounts=mounts, labels=UNLISTED
         )
 
-    def _on(self, directory: str, *, read_only: bool = False) -> Confined:
-        """Return a container that has a directory of the machine."""
+    def _with_bind(self, directory: str, *, read_only: bool = False) -> Confined:
+        """Return a container with a host directory bind-mounted at /disk."""
         return replace(self._helper(Bind(directory, "/disk", read_only)), workdir="/disk")
 
     def survey(self, path: str) -> Survey:
-        """Look at a path, and change nothing."""
+        """Inspect a path without changing it."""
         try:
-            said = self._on(path, read_only=True).run("python3", "-Ic", SURVEY, self.cluster)
+            output = self._with_bind(path, read_only=True).run(
+                "python3", "-Ic", SURVEY, self.cluster
+            )
         except CitadelleError as error:
             if NO_PYTHON in str(error):
                 raise CitadelleError(
@@ -133,24 +135,24 @@ class Store:
             if not any(words in str(error).lower() for words in GONE):
                 raise
             return Survey(mounted=False, others=[], folders={})
-        found = json.loads(said)
+        found = json.loads(output)
         return Survey(found["mounted"], sorted({*found["others"]} - NOTHING), found["folders"])
 
-    def create(self, volume: str, place: str, marks: Mapping[str, str]) -> None:
-        """Define a volume at a place; its folder is `make`'s, or `rename`'s."""
-        directory = place and f"{place}/{disk_layout.folder(self.cluster, volume)}"
-        marks = {**marks, "disk": place} if place else marks
+    def create(self, volume: str, location: str, marks: Mapping[str, str]) -> None:
+        """Define a volume at a location. Its folder comes from `make` or `rename`."""
+        directory = location and f"{location}/{disk_layout.folder(self.cluster, volume)}"
+        marks = {**marks, "disk": location} if location else marks
         engine.volumes.create(self.name(volume), marks, directory, disk_layout.owner(volume))
-        # The engine says yes for one of this name that is there already, wherever it is.
-        if self.places().get(volume) != place:
+        # The engine also reports success if a volume of this name already exists, in any location.
+        if self.places().get(volume) != location:
             raise CitadelleError(
                 f"Le volume {self.name(volume)} existe déjà, et n'est pas du cluster : « docker "
                 "volume inspect » le montre. S'il est vide, supprimez-le."
             )
 
-    def make(self, volume: str, place: str) -> None:
-        """Make the folder of a volume on its disk."""
-        if place:
+    def make(self, volume: str, location: str) -> None:
+        """Create the folder of a volume on its disk."""
+        if location:
             uid, gid = disk_layout.owner(volume.removeprefix(COPY))
             label = SELINUX_LABEL if engine.system.has_selinux(self.machine) else ""
             words = (
@@ -160,63 +162,67 @@ class Store:
                 "750" if uid else "755",
                 label,
             )
-            self._on(place).run("sh", "-euc", MAKE, "sh", self.cluster, *words)
+            self._with_bind(location).run("sh", "-euc", MAKE, "sh", self.cluster, *words)
 
-    def rename(self, place: str, volume: str, to: str, script: str, below: str = "") -> None:
-        """Give the files of a volume to another one of the same place, without copying them."""
-        if place:
-            top, (one, other) = place, (disk_layout.folder(self.cluster, v) for v in (volume, to))
+    def rename(self, location: str, volume: str, to: str, script: str, below: str = "") -> None:
+        """Move a volume's files to another volume in the same location, without copying."""
+        if location:
+            top, (one, other) = (
+                location,
+                (disk_layout.folder(self.cluster, v) for v in (volume, to)),
+            )
         else:
-            # rename(2) does not cross mounts: the one that holds both.
+            # rename(2) does not cross mounts, so mount the directory that contains both volumes.
             there = PurePosixPath(engine.volumes.get(self.name(to)).mountpoint)
             top = str(there.parent.parent)
             one, other = (f"{self.name(v)}/{there.name}" for v in (volume, to))
-        self._on(top).run("sh", "-euc", script, "sh", one + below, other, seconds=SECONDS)
+        self._with_bind(top).run("sh", "-euc", script, "sh", one + below, other, seconds=SECONDS)
 
-    def erase(self, volume: str, place: str) -> None:
-        """Delete the folder of a volume on its disk; say so when the disk is not there."""
+    def erase(self, volume: str, location: str) -> None:
+        """Delete the folder of a volume on its disk, or warn if the disk is unavailable."""
         folder = disk_layout.folder(self.cluster, volume)
         with suppress(CitadelleError):  # as on a disk that has turned read-only
-            if (seen := self.survey(place)).mounted:
+            if (seen := self.survey(location)).mounted:
                 if volume in seen.folders:
                     words = ("sh", "-euc", ERASE, "sh", self.cluster, folder)
-                    self._on(place).run(*words, seconds=SECONDS)
+                    self._with_bind(location).run(*words, seconds=SECONDS)
                 return
-        said = f"{place}/{folder} ({self.machine.name}) est hors d'atteinte : effacez-le vous-même."
-        console.print(f"[yellow]⚠[/] {plain(said)}", soft_wrap=True)
+        where = f"{location}/{folder} ({self.machine.name})"
+        warning = f"{where} est hors d'atteinte : effacez-le vous-même."
+        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
 
     def measure(self, volume: str, below: str = "") -> tuple[int, int]:
-        """Return the bytes that a volume holds, and those that are free where it is."""
+        """Return the size of a volume and the free space of its file system, in bytes."""
         helper = self._helper(self._mount(volume, "/volume", read_only=True))
-        return self._measured(helper, f"/volume{below}", "/volume")
+        return self._run_measure(helper, f"/volume{below}", "/volume")
 
-    def measure_disk(self, place: str, volume: str) -> tuple[int, int]:
-        """Return the same of a volume that may not be there yet."""
-        if not place:
-            # Without it, one that goes with the container.
+    def measure_disk(self, location: str, volume: str) -> tuple[int, int]:
+        """Return the size and the free space at a location where the volume may not exist yet."""
+        if not location:
+            # If the volume does not exist, measure an anonymous one.
             there = self.places().get(volume) == ENGINE
             mount = (
                 self._mount(volume, "/volume", read_only=True) if there else Volume("", "/volume")
             )
-            return self._measured(self._helper(mount), "/volume", "/volume")
+            return self._run_measure(self._helper(mount), "/volume", "/volume")
         folder = f"/disk/{disk_layout.folder(self.cluster, volume)}"
-        return self._measured(self._on(place, read_only=True), folder, "/disk")
+        return self._run_measure(self._with_bind(location, read_only=True), folder, "/disk")
 
-    def _measured(self, helper: Confined, *folders: str) -> tuple[int, int]:
+    def _run_measure(self, helper: Confined, *folders: str) -> tuple[int, int]:
         argv = ("python3", "-Ic", PROGRAM.read_text(), "measure", *folders)
         if (row := json.loads(helper.run(*argv, seconds=SECONDS)))["error"]:
             raise CitadelleError(f"Disque illisible sur {self.machine.name} : {row['error']}")
         return row["size"], row["free"]
 
-    def _mount(self, volume: str, place: str, *, read_only: bool) -> Volume:
-        return Volume(self.name(volume), place, read_only, bare=True)
+    def _mount(self, volume: str, location: str, *, read_only: bool) -> Volume:
+        return Volume(self.name(volume), location, read_only, bare=True)
 
     def worker(self, node: str) -> LocatedName:
-        """Return the container that copies for a node; it may outlive a killed command."""
+        """Return the name of a node's copy container, which may outlive a killed command."""
         return LocatedName(f"{self.cluster}-{node}-disque", self.machine)
 
-    def work(self, order: str, volumes: Mapping[str, str], tell: Callable[[str], None]) -> None:
-        """Have docker/postgres/disks.py work on two volumes, each with its mount point."""
+    def work(self, order: str, volumes: Mapping[str, str], report: Callable[[str], None]) -> None:
+        """Run docker/postgres/disks.py on two volumes, each given with its mount point."""
         first, _ = volumes
         name, source = self.worker(disk_layout.node_of(first)), first if order == "copy" else ""
         helper = self._helper(
@@ -228,17 +234,17 @@ class Store:
         try:
             replace(helper, labels=marks, low_priority=True).detach(name, *argv)
             with jobs.logged(name, follow=True) as rows:
-                end = _watched(rows, tell)
+                end = _watch_phases(rows, report)
         finally:
             engine.containers.remove(name)
         if reason := end.get("error", "interrompue"):
             raise CitadelleError(f"Copie de {first} : {reason}.")
 
 
-def _watched(rows: Iterable[jobs.Row], tell: Callable[[str], None]) -> jobs.Row:
+def _watch_phases(rows: Iterable[jobs.Row], report: Callable[[str], None]) -> jobs.Row:
     end: jobs.Row = {}
     for phase, own in groupby(rows, lambda row: row.get("phase")):
-        end = jobs.watch(own, lambda text, phase=phase: tell(f"{phase} : {text}"))  # type: ignore[misc]  # bound now
+        end = jobs.watch(own, lambda text, phase=phase: report(f"{phase} : {text}"))  # type: ignore[misc]  # bound now
     return end
 
 
@@ -247,20 +253,20 @@ def store(cluster: Cluster, machine: Machine) -> Store:
     return Store(cluster.name, pki.fingerprint(cluster.home), machine)
 
 
-def add(cluster: Cluster, machine: Machine, volume: str, place: str) -> None:
-    """Make a volume and its folder; one that is there keeps its files."""
-    store(cluster, machine).make(volume, place)
-    store(cluster, machine).create(volume, place, labels(cluster))
+def add(cluster: Cluster, machine: Machine, volume: str, location: str) -> None:
+    """Create a volume and its folder. An existing volume keeps its files."""
+    store(cluster, machine).make(volume, location)
+    store(cluster, machine).create(volume, location, labels(cluster))
 
 
 def delete(cluster: Cluster, machine: Machine, volumes: Collection[str]) -> None:
-    """Delete volumes that no service uses, with their files wherever they are."""
+    """Delete volumes that no service uses, including their files on dedicated disks."""
     own = store(cluster, machine)
-    places = {v: place for v, place in own.places().items() if v in volumes}
-    keeper.hold(cluster, machine, but=[*map(own.name, places)])
-    for volume, place in places.items():
+    locations = {v: location for v, location in own.places().items() if v in volumes}
+    keeper.hold(cluster, machine, but=[*map(own.name, locations)])
+    for volume, location in locations.items():
         if users := own.users(volume):
             raise CitadelleError(f"{own.name(volume)} sert encore à {', '.join(users)}.")
-        if place:
-            own.erase(volume, place)
+        if location:
+            own.erase(volume, location)
         engine.volumes.remove(own.name(volume))

@@ -1,7 +1,7 @@
-"""etcd, seen by the operator: its members, and what Patroni keeps there.
+"""Query etcd's members, and read and write the keys of Patroni, failover agents and monitors.
 
-Everything goes through the JSON gateway with the operator's certificate (empty CN); a password
-is only ever in the body of a request inside TLS.
+Every request uses the JSON gateway and the operator's certificate (empty CN). Passwords travel only
+in request bodies, over TLS.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from citadelle.model.topology import Topology
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
 AUTHENTICATE = "/auth/authenticate"
-# What Patroni remembers of a primary; the shared configuration is no part of it.
+# These keys describe the last primary. The shared configuration is not among them.
 FORGOTTEN = (
     "failover",
     "history",
@@ -38,18 +38,18 @@ FORGOTTEN = (
 
 @dataclass(frozen=True)
 class Member:
-    """One etcd member as seen from outside; a ``learner`` has no vote, and is in no majority."""
+    """The state of one etcd member. A ``learner`` does not vote or count toward the quorum."""
 
     name: str
     healthy: bool
     leader: bool
     learner: bool = False
-    # etcd's own word, NOSPACE or CORRUPT: the member answers, and nothing is written.
+    # With a NOSPACE or CORRUPT alarm, the member answers but rejects writes.
     alarm: str = ""
 
     @property
     def problem(self) -> str:
-        """Why it is not healthy, in French."""
+        """The reason why the member is unhealthy, in French."""
         if self.alarm == "NOSPACE":
             return (
                 "etcd est plein (NOSPACE), aucune bascule n'est possible : « invoke etcd.repair »"
@@ -60,7 +60,7 @@ class Member:
 
 
 class Etcd:
-    """The cluster's etcd, by the JSON gateway of the first of its members that answers."""
+    """A client that sends each request to the first etcd member that answers."""
 
     def __init__(self, cluster: Cluster, nodes: Sequence[str] = ()) -> None:
         self.topology = cluster.topology
@@ -72,20 +72,20 @@ class Etcd:
     def member(self, node: str) -> Member:
         """Return the health and the role of one member."""
         try:
-            said = self._get(node, "/health").json()
+            health = self._get(node, "/health").json()
             metrics = self._get(node, "/metrics").text
         except (httpx.HTTPError, ValueError):
             return Member(node, healthy=False, leader=False)
         leader, learner = (
             f"\netcd_server_is_{role} 1\n" in metrics for role in ("leader", "learner")
         )
-        healthy = said.get("health") == "true"
-        alarm = str(said.get("reason", "")).partition("ALARM ")[2]
+        healthy = health.get("health") == "true"
+        alarm = str(health.get("reason", "")).partition("ALARM ")[2]
         alarm = alarm if alarm in ("NOSPACE", "CORRUPT") else ""
         return Member(node, healthy, leader and (healthy or bool(alarm)), learner, alarm)
 
     def counter(self, node: str, name: str) -> int | None:
-        """Return one of a member's own counters, by its Prometheus name; None when it is silent."""
+        """Return a member's counter by its Prometheus name, or None if it does not answer."""
         try:
             lines = self._get(node, "/metrics").text.splitlines()
         except httpx.HTTPError:
@@ -99,10 +99,10 @@ class Etcd:
         return [self.member(node) for node in self.topology.etcd]
 
     def call(self, path: str, body: dict[str, object], nodes: Sequence[str] = ()) -> dict[str, Any]:
-        """Send one request below ``/v3`` to the first of these members (or of its own) to answer.
+        """Send one ``/v3`` request to the first of ``nodes`` (default: the client's) to answer.
 
         Raises:
-            CitadelleError: with etcd's own words, or when no member answers.
+            CitadelleError: with etcd's message, or when no member answers.
         """
         for node in nodes or self.nodes:
             with suppress(httpx.HTTPError):
@@ -117,7 +117,7 @@ class Etcd:
         self.token = self.call(AUTHENTICATE, self._login)["token"]
 
     def _call(self, node: str, path: str, body: dict[str, object]) -> dict[str, Any]:
-        """Log in again where the token is refused: it expires, and reaches a remote member late."""
+        """Post a request, logging in again if the token expired or has not replicated yet."""
         try:
             return self._post(node, path, body, self.token)
         except EtcdError as error:
@@ -135,7 +135,7 @@ class Etcd:
         return answer
 
     def move_leader(self, leader: str, target: str) -> None:
-        """Hand the leadership over, as root; only the leader itself can (etcd 3.5, MoveLeader)."""
+        """Transfer the leadership, as root. Only the leader accepts MoveLeader (etcd 3.5)."""
         found = self.call("/cluster/member/list", {})["members"]
         number = next(member["ID"] for member in found if member["name"] == target)
         self.call("/maintenance/transfer-leadership", {"targetID": number}, (leader,))
@@ -150,25 +150,25 @@ class Etcd:
 
 
 class EtcdError(CitadelleError):
-    """etcd refused a request; the message is its own."""
+    """etcd refused a request. The message comes from etcd."""
 
 
 def as_root(cluster: Cluster) -> Etcd:
-    """Return etcd's members, asked as root."""
+    """Return an etcd client that is logged in as root."""
     client = Etcd(cluster)
     client.login("root", cluster.settings.etcd_root_password.reveal())
     return client
 
 
 def alarms(cluster: Cluster) -> list[str]:
-    """Return why etcd writes nothing, in French, as the first member to answer says."""
+    """Return the alarm that blocks writes, in French, from the first member that answers."""
     members = map(Etcd(cluster).member, cluster.etcd)
     first = next((m for m in members if m.healthy or m.alarm), None)
     return [first.problem] if first and first.alarm else []
 
 
 def wait_quorum(cluster: Cluster, but: Sequence[str] = ()) -> None:
-    """Wait until every member ``but`` some is healthy, and one leads."""
+    """Wait until there is one leader and every member not listed in ``but`` is healthy."""
     client = Etcd(cluster)
 
     def missing() -> str | None:
@@ -184,43 +184,43 @@ def wait_quorum(cluster: Cluster, but: Sequence[str] = ()) -> None:
 
 
 def initialized(cluster: Cluster) -> bool:
-    """Tell whether a PostgreSQL cluster was ever made: Patroni writes this key once."""
+    """Tell whether Patroni has ever bootstrapped the cluster, from its `initialize` key."""
     return _value(cluster, "initialize") is not None
 
 
 def holder(cluster: Cluster) -> str | None:
-    """Return the node whose lease on the leadership still runs, whether it answers us or not."""
+    """Return the node that holds the leader lock, whether or not it is reachable."""
     return _value(cluster, "leader")
 
 
 def _value(cluster: Cluster, name: str) -> str | None:
-    """Return what one of Patroni's keys holds, if it is there."""
+    """Return the value of one of Patroni's keys, or None if it is absent."""
     key = key_of(f"{prefix(cluster.topology)}{name}")
     found = as_root(cluster).call("/kv/range", key).get("kvs", [])
     return base64.b64decode(found[0]["value"]).decode() if found else None
 
 
 def prefix(topology: Topology) -> str:
-    """Return the keys that Patroni may touch; the trailing slash keeps ``<scope>2`` out."""
+    """Return the prefix of Patroni's keys. The trailing slash excludes ``<scope>2``."""
     return f"/service/{topology.settings.cluster_name}/"
 
 
 def key_of(text: str) -> dict[str, object]:
-    """Return one key, as the API spells it."""
+    """Return one key in the API's encoding."""
     return {"key": _b64(text.encode())}
 
 
 def range_of(text: str) -> dict[str, object]:
-    """Return the key and range end of a prefix, as the API spells them."""
+    """Return the key and range end of a prefix, in the API's encoding."""
     key = text.encode()
     end = key[:-1] + bytes([key[-1] + 1])
     return {"key": _b64(key), "range_end": _b64(end)}
 
 
 def forget_primary(cluster: Cluster, identifier: str = "") -> None:
-    """Forget what Patroni knows of a primary that is no more: its position was another future's.
+    """Delete Patroni's record of a former primary, whose WAL position no longer applies.
 
-    ``identifier`` is PostgreSQL's own of the next one's data, where these are another cluster's.
+    ``identifier`` is the system identifier of the new data, if they come from another cluster.
     """
     client, start = as_root(cluster), prefix(cluster.topology)
     for name in FORGOTTEN:

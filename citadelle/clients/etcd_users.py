@@ -1,4 +1,4 @@
-"""etcd's users: authentication is on before Patroni starts, and each password is .env's."""
+"""Enable etcd's authentication before Patroni starts, and keep its passwords in line with .env."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from citadelle.model.topology.credentials import PATRONI_USER
 PATRONI_ROLE = "patroni"
 # etcd's authpb.Permission.Type: READ 0, WRITE 1, READWRITE 2.
 READWRITE = 2
-# What etcd answers to another password than a user's.
+# etcd returns this message for a wrong password.
 WRONG = "invalid user ID or password"
 
 
 def ensure_auth(cluster: Cluster) -> bool:
-    """Create users and role, turn authentication on; return whether anything was written.
+    """Create the users and the role, enable authentication, and return whether anything changed.
 
-    Checks first: any write to the auth store, even an identical one, would invalidate the
-    tokens of a running cluster.
+    The current state is checked first, because any write to the auth store, even an identical one,
+    would invalidate the tokens of a running cluster.
 
     Raises:
         CitadelleError: when etcd's root password is not the one of .env.
@@ -48,7 +48,7 @@ def is_blank(cluster: Cluster) -> bool:
 
 
 def refuses_root(cluster: Cluster) -> bool:
-    """Tell whether etcd answers, and says that root has another password than .env's."""
+    """Tell whether etcd answers and rejects the root password of .env."""
     try:
         Etcd(cluster).login("root", cluster.settings.etcd_root_password.reveal())
     except CitadelleError as error:
@@ -57,7 +57,7 @@ def refuses_root(cluster: Cluster) -> bool:
 
 
 def change_root(cluster: Cluster, old: Secret) -> None:
-    """Give root the password of .env in the place of another one, unless it is done."""
+    """Change root's password from ``old`` to that of .env, unless this is already done."""
     etcd, new = Etcd(cluster), cluster.settings.etcd_root_password.reveal()
     try:
         etcd.login("root", new)
@@ -67,7 +67,7 @@ def change_root(cluster: Cluster, old: Secret) -> None:
 
 
 def _auth_enabled(etcd: Etcd) -> bool:
-    """Tell whether authentication is on: then even this question needs a user."""
+    """Tell whether authentication is enabled. If so, even this request requires a user."""
     try:
         return bool(etcd.call("/auth/status", {}).get("enabled"))
     except EtcdError as error:
@@ -101,10 +101,10 @@ def _ensure_users(etcd: Etcd, users: dict[str, str], *, check: bool) -> bool:
 
 
 def _add(etcd: Etcd, path: str, body: dict[str, object]) -> None:
-    """Add a user or a role that was not there.
+    """Add a user or a role, and accept that it already exists.
 
-    When an answer is late, the next member is asked the same; the first had added it (seen on a
-    machine under load).
+    After a timeout, the request is retried on the next member although the first one may have
+    applied it. This has been seen on a loaded machine.
     """
     try:
         etcd.call(path, body)
@@ -114,7 +114,7 @@ def _add(etcd: Etcd, path: str, body: dict[str, object]) -> None:
 
 
 def _accepts(etcd: Etcd, user: str, password: str, *, check: bool) -> bool:
-    """Tell whether the password opens; before auth is on there is no way to ask."""
+    """Tell whether a password is valid. It cannot be checked before authentication is enabled."""
     if not check:
         return False
     try:

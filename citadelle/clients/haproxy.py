@@ -1,8 +1,8 @@
-"""Where each load balancer sends new connections, read from its administration page.
+"""Read from HAProxy's statistics where each load balancer routes new connections.
 
-The page is one HTTPS request, milliseconds; ``docker exec`` on the stats socket takes up to a
-second on a busy machine, while clients wait. It is for when the page does not answer: whoever
-reaches its port can take all of its places.
+The statistics page answers in milliseconds, whereas ``docker exec`` on the stats socket takes up to
+a second on a busy machine while clients wait. The socket is the fallback, because anyone who can
+reach the page's port can use up its connection slots.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.model.cluster import Cluster
 
-# Backends of config/haproxy/haproxy.cfg.j2, by kind of entrance: they follow the checks.
+# These backends of config/haproxy/haproxy.cfg.j2 follow the health checks.
 READ_WRITE = "rw"
 READ_ONLY = "ro"
-# ... and those where refused connections of applications end, by what they had too much of.
+# These backends receive the connections that exceed the per-address limit or the overall limit.
 REFUSED_ADDRESS = "trop_par_adresse"
 REFUSED_ALL = "trop_en_tout"
-# A refusal of which the operator is still told.
+# A refusal is reported to the operator for this long.
 RECENT_SECONDS = 600
-# Its own socket, and how long `docker exec` may take on a busy machine.
+# These are the stats socket and the time that `docker exec` may take on a busy machine.
 SOCKET, SOCKET_SECONDS = "/run/haproxy/stats.sock", 5.0
-# The one that takes new certificates.
+# New certificates are loaded through this socket.
 ADMIN_SOCKET = "/run/haproxy/admin.sock"
-# How often it is looked at while clients wait, in seconds.
+# Routes are polled at this interval while clients wait.
 POLL_SECONDS = 0.1
 
-# By load balancer, then by backend: the servers that get new connections. Nothing of a silent one.
+# The servers that get new connections, by load balancer and backend. Empty if it does not answer.
 Routes = dict[str, Mapping[str, frozenset[str]]]
-# Of one load balancer, by kind of refusal: how many seconds ago the last one was.
+# The seconds since one load balancer last refused a connection, by kind of refusal.
 Refusals = Mapping[str, int]
-# Says what is wrong with them about a node, in French; None when nothing is.
+# A check returns what is wrong with the routes to a node, in French, or None.
 Judge = Callable[[Routes, str], str | None]
 
 
 class Routing:
-    """The load balancers, as their administrator sees them."""
+    """A client of the load balancers' statistics, logged in as their administrator."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.topology = cluster.topology
@@ -51,19 +51,19 @@ class Routing:
         self.auth = (s.haproxy_admin_user, s.haproxy_admin_password.reveal())
 
     def routes(self) -> Routes:
-        """Return what each load balancer does now."""
-        return {balancer: self._served(balancer) for balancer in self.topology.haproxy}
+        """Return the current routes of every load balancer."""
+        return {balancer: self._backends(balancer) for balancer in self.topology.haproxy}
 
-    def _served(self, balancer: str) -> Mapping[str, frozenset[str]]:
+    def _backends(self, balancer: str) -> Mapping[str, frozenset[str]]:
         page = self._statistics(balancer)
         return serving(page) if page else {}
 
     def refusals(self, balancer: str) -> Refusals:
-        """Return which connections it refused lately; nothing when it does not answer."""
+        """Return a load balancer's recent refusals, or none if it does not answer."""
         return refused(self._statistics(balancer))
 
     def _statistics(self, balancer: str) -> str:
-        """Return HAProxy's statistics (CSV); nothing when it does not answer."""
+        """Return HAProxy's statistics as CSV, or an empty string if it does not answer."""
         with suppress(httpx.HTTPError):
             return self._page(balancer)
         ask = (self.topology.container(balancer), "socat", "-", SOCKET)
@@ -80,7 +80,7 @@ class Routing:
 
 
 def writes_elsewhere(routes: Routes, node: str) -> str | None:
-    """Return which load balancer does not send writes to this node alone, in French, if any."""
+    """Report, in French, a load balancer that does not send writes to this node alone."""
     for balancer, served in routes.items():
         if not served:
             return f"{balancer} ne répond pas"
@@ -90,13 +90,13 @@ def writes_elsewhere(routes: Routes, node: str) -> str | None:
 
 
 def unread(routes: Routes) -> str | None:
-    """Return which load balancer has nobody to send reads to, in French, if any."""
+    """Report, in French, the load balancers that have no replica to send reads to."""
     found = [balancer for balancer, served in routes.items() if not served.get(READ_ONLY)]
     return f"{', '.join(found)} : pas encore de réplica" if found else None
 
 
 def reads_from(routes: Routes, node: str) -> str | None:
-    """Return which load balancer sends reads to this node, or is silent, in French, if any."""
+    """Report, in French, a load balancer that sends reads to this node or does not answer."""
     for balancer, served in routes.items():
         if not served:
             return f"{balancer} ne répond pas"
@@ -106,7 +106,7 @@ def reads_from(routes: Routes, node: str) -> str | None:
 
 
 def only_reader(routes: Routes, node: str) -> str | None:
-    """Return which load balancer has no other replica than this one, in French, if any."""
+    """Report, in French, a load balancer that has no replica other than this node."""
     for balancer, served in routes.items():
         if not served:
             return f"{balancer} ne répond pas"
@@ -116,17 +116,17 @@ def only_reader(routes: Routes, node: str) -> str | None:
 
 
 def unsettled(routes: Routes, leader: str) -> str | None:
-    """Return what is not as it must be while this node is the primary, in French, if any.
+    """Report, in French, a route that is wrong while ``leader`` is the primary.
 
-    A HAProxy that has just started counts every server in until its first check.
+    A HAProxy that has just started treats every server as up until its first health check.
     """
     return writes_elsewhere(routes, leader) or reads_from(routes, leader)
 
 
 def serving(page: str) -> Mapping[str, frozenset[str]]:
-    """Return, by backend, the servers that HAProxy's statistics (CSV) call ``UP``.
+    """Return, by backend, the servers that are ``UP`` in HAProxy's CSV statistics.
 
-    Also those on their way down (``UP 1/2``): they still get connections.
+    Servers that are going down (``UP 1/2``) are included, because they still get connections.
     """
     rows = _rows(page)
     return {
@@ -142,7 +142,7 @@ def serving(page: str) -> Mapping[str, frozenset[str]]:
 
 
 def refused(page: str) -> Refusals:
-    """Return how many seconds ago connections were last refused, of the kinds that were lately."""
+    """Return the seconds since the last refusal, for each kind that occurred recently."""
     found = {
         row["pxname"]: int(row["lastsess"])
         for row in _rows(page)

@@ -1,7 +1,7 @@
-"""HTTPS clients of the operator: his certificates, the components' real names verified.
+"""Send HTTPS requests with the operator's certificate, and verify each component's name.
 
-The machine that runs the engine reaches the cluster's internal networks by address; another one is
-entered by SSH. The name in the certificate is still the one that is checked.
+The machine that runs the engine reaches the cluster's internal networks by IP address. Other
+machines are reached through SSH. In both cases the name in the certificate is verified.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from citadelle.base.workspace import Home
 from citadelle.clients import ssh, tunnel
 from citadelle.model.topology.machine import LocatedName
 
-# One answer: etcd and Patroni answer in milliseconds, or are in trouble.
+# A healthy etcd or Patroni answers in milliseconds.
 TIMEOUT_SECONDS = 3.0
 
 
 def context(home: Home, plane: str, name: str | None = "operator") -> ssl.SSLContext:
-    """Return a TLS 1.3 context that trusts one plane and shows one of its certificates.
+    """Return a TLS 1.3 context that trusts one plane's CA and presents one of its certificates.
 
     Raises:
         CitadelleError: when the certificates are not issued yet.
@@ -56,13 +56,13 @@ def request(  # noqa: PLR0913  # one HTTP request
 ) -> httpx.Response:
     """Send one request to an address, checking the certificate against ``server_name``.
 
-    One that knows its machine (``LocatedName``) is reached from there.
+    An address that carries its machine (``LocatedName``) is reached from that machine.
 
     Raises:
         httpx.HTTPError: when no answer comes within ``seconds``.
     """
     arguments: dict[str, Any] = {"json": body} if body is not None else {}
-    way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_entered(address, port))
+    way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_tunnel_socket(address, port))
     with httpx.Client(transport=way, timeout=seconds, trust_env=False) as client:
         return client.request(
             method,
@@ -75,9 +75,9 @@ def request(  # noqa: PLR0913  # one HTTP request
 
 
 def connection(address: str, port: int, seconds: float) -> socket.socket:
-    """Open TCP to an address, from its own machine if it knows one; OSError when it is refused."""
+    """Open a TCP connection, from the address's own machine if it has one, or raise OSError."""
     try:
-        way = _entered(address, port)
+        way = _tunnel_socket(address, port)
     except httpx.ConnectError as error:
         raise ConnectionError(str(error)) from None
     if way is None:
@@ -88,8 +88,8 @@ def connection(address: str, port: int, seconds: float) -> socket.socket:
     return opened
 
 
-def _entered(address: IPv4Address | str, port: int) -> str | None:
-    """Return the socket that leads to an address of another machine; None for one from here."""
+def _tunnel_socket(address: IPv4Address | str, port: int) -> str | None:
+    """Return the tunnel's socket for an address on another machine, or None for a local one."""
     if not isinstance(address, LocatedName) or not address.machine.ssh:
         return None
     try:

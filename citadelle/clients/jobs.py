@@ -1,6 +1,6 @@
-"""Long work in a container, which goes on without the operator and reports in lines of JSON.
+"""Launch the programs of docker/ and follow long jobs, which continue without the operator.
 
-A line has ``phase``, ``at``, and bytes ``done`` of ``total``; the last one has ``error``.
+A job prints JSON lines with ``phase``, ``at``, ``done`` and ``total``. The last has ``error``.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MEBI = 2**20
 
 @contextmanager
 def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
-    """Yield the lines that a command prints; leaving ends that command, not the work."""
+    """Yield the JSON lines that a command prints. On exit, kill the command but not the job."""
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     ) as client:
@@ -31,22 +31,22 @@ def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
 
 
 def logged(container: str, *, follow: bool = False) -> AbstractContextManager[Iterator[Row]]:
-    """Yield those of a container's log."""
+    """Yield the JSON lines of a container's log."""
     return reports(engine.containers.log_command(container, follow=follow))
 
 
-def watch(rows: Iterable[Row], tell: Callable[[str], None], until: str = "") -> Row:
-    """Show progress up to the last line, or the first of a phase; empty if the work was cut off."""
+def watch(rows: Iterable[Row], report: Callable[[str], None], until: str = "") -> Row:
+    """Report progress, then return the final line or the first of ``until``; {} if cut off."""
     first: Row = {}
     for row in rows:
         if "error" in row or row.get("phase") == until:
             return row
         if row.get("phase") == "queued":
-            tell("attend la fin de celle qui est en cours")
+            report("attend la fin de celle qui est en cours")
         elif row.get("total"):
             if not first or row["done"] < first["done"]:
                 first = row
-            tell(
+            report(
                 shown(
                     row["done"], row["total"], row["done"] - first["done"], row["at"] - first["at"]
                 )
@@ -55,6 +55,6 @@ def watch(rows: Iterable[Row], tell: Callable[[str], None], until: str = "") -> 
 
 
 def shown(done: int, total: int, recent: int, seconds: float) -> str:
-    """Return bytes done, and the time left at the pace of ``recent`` bytes in ``seconds``."""
+    """Format the bytes done, and the time left at a rate of ``recent`` bytes per ``seconds``."""
     left = f", encore {duration(max(total - done, 0) * seconds / recent)}" if recent else ""
     return f"{count(done / MEBI)} sur {count(total / MEBI)} Mio{left}"

@@ -1,6 +1,6 @@
-"""A container that never starts and names volumes: `docker volume prune` spares what one names.
+"""Protect volumes from `docker volume prune` with a container that references them.
 
-One a machine at most. It lacks the cluster's own labels: it is none of the cluster's containers.
+A machine has at most one guard container. It never starts, and is not labelled as the cluster's.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from citadelle.clients.confined import UNLISTED, Confined, Volume, owned
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.machine import Machine
 
-# What cannot be made again, by the first word of its name; then what a move leaves for a while.
+# Volumes with these prefixes hold irreplaceable data. The last three exist only during a move.
 KEPT = ("data", "wal", "log", "archive", "backup", "drill", "copies", "copie", "bascule", "ancien")
 
 
 def image(cluster: str, machine: Machine) -> str | None:
-    """Return the newest image of the pods that a machine has; None before the first."""
+    """Return the newest pod image on a machine, or None if there is none yet."""
     return next(iter(engine.images.identifiers(f"{cluster}/pod", machine).values()), None)
 
 
 def found(cluster: str, ca: str, machines: Iterable[Machine]) -> list[str]:
-    """Return those of a cluster."""
+    """Return the names of a cluster's guard containers."""
     return engine.names("container", machines=machines, keeps=cluster, authority=ca)
 
 
 def hold(
     cluster: Cluster, machine: Machine, *, stopping: bool = False, but: Collection[str] = ()
 ) -> None:
-    """Name the volumes that no running service has; ``stopping``, all of them."""
+    """Protect the volumes that no running service mounts, or all of them if ``stopping``."""
     volumes = {
         name
         for name in owned(cluster, "volume", [machine])
@@ -47,23 +47,23 @@ def hold(
     pod = image(cluster.name, machine) if volumes else None
     if volumes and not pod:
         return
-    # By its image too: it must not keep an old one from being removed.
+    # The name also depends on the image, so that the guard does not pin an old one.
     digest = hashlib.sha256(str([pod, *sorted(volumes)]).encode()).hexdigest()
     name = f"{cluster.name}_garde-{digest[:8]}"
-    # The new one first: no moment without any.
+    # Create the new guard first, so that the volumes are never unprotected.
     if pod and name not in before:
         _create(cluster, name, pod, sorted(volumes))
     engine.containers.remove(*[one for one in before if one != name])
 
 
 def hold_everywhere(cluster: Cluster, *, stopping: bool = False) -> None:
-    """Do so on every machine."""
+    """Protect the volumes on every machine."""
     engine.each(cluster.topology.machines, lambda one: hold(cluster, one, stopping=stopping))
 
 
 def _create(cluster: Cluster, name: str, pod: str, volumes: Iterable[str]) -> None:
     marks = {**UNLISTED, "keeps": cluster.name, "origin": origin()}
     marks["authority"] = pki.fingerprint(cluster.home)
-    # Without a copy from the image, the engine mounts nothing: a disk may be absent.
+    # With nocopy, the engine mounts nothing at creation, so a disk may be absent.
     mounts = [Volume(one, f"/{one}", read_only=True, bare=True) for one in volumes]
     Confined(pod, user=65534, name=name, labels=marks, mounts=mounts).create("true")

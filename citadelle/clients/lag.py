@@ -1,8 +1,4 @@
-"""How late each replica is, in seconds, as the primary's own statistics say.
-
-On a replica, ``now() - pg_last_xact_replay_timestamp()`` grows while nobody writes: the primary
-knows better, because it knows whether there is anything left to replay.
-"""
+"""Read each replica's lag, in seconds, from the primary's statistics."""
 
 from __future__ import annotations
 
@@ -10,9 +6,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import postgres
 from citadelle.model.topology import Topology
 
-# ``replay_lag`` is that of the last answer: a standby that fell silent is later by its silence.
-# NULL, and so unknown, when something is left to replay and none was ever measured (PostgreSQL
-# manual, 27.2.4). By the socket: it works without load balancers.
+# The primary is asked, because on a replica ``now() - pg_last_xact_replay_timestamp()`` grows while
+# nothing is written. ``replay_lag`` dates from the standby's last reply, so the time since is
+# added. It is NULL (unknown) if WAL remains to replay and no lag was ever measured (PostgreSQL
+# manual, 27.2.4). The query uses the local socket, so it works without load balancers.
 SQL = """
 SET statement_timeout = '2s';
 SELECT application_name, CASE
@@ -20,12 +17,12 @@ SELECT application_name, CASE
     ELSE extract(epoch FROM replay_lag + greatest(now() - reply_time, interval '0')) END
 FROM pg_stat_replication WHERE state = 'streaming';
 """
-# A frozen primary answers nothing: the rest of the status is told without it.
+# A frozen primary never answers, and the rest of the status must still be reported.
 LIMIT_SECONDS = 6
 
 
 def seconds(topology: Topology, leader: str | None) -> dict[str, float]:
-    """Return the lag of each replica that streams from the primary; unknown ones are left out."""
+    """Return the lag in seconds of each streaming replica, leaving out unknown values."""
     if leader is None:
         return {}
     try:
@@ -36,6 +33,6 @@ def seconds(topology: Topology, leader: str | None) -> dict[str, float]:
 
 
 def parse(rows: str) -> dict[str, float]:
-    """Read ``name|seconds`` lines; a name without a number is unknown."""
+    """Parse ``name|seconds`` lines, skipping the names that have no value."""
     pairs = (row.split("|") for row in rows.splitlines() if "|" in row)
     return {name: float(value) for name, value in pairs if value}

@@ -1,7 +1,7 @@
-"""Calls a directory as PostgreSQL will: TLS, the account that searches, the base (RFC 4511).
+"""Test an LDAP server as PostgreSQL will use it: TLS, bind account and base DN (RFC 4511).
 
-Only Python's own library: this file is also run as it is in containers, where it reads a
-:class:`Call` as JSON and prints what is wrong.
+This file uses only the standard library, because it also runs as a script in containers. There it
+reads a :class:`Call` as JSON and prints the problem, if any.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ import sys
 from typing import NamedTuple
 
 STARTTLS = b"1.3.6.1.4.1.1466.20037"
-# BER's own tags; then LDAP's requests, and the two answers to a search that are not its end.
+# These are BER's tags, LDAP's requests, and the two search responses that precede the result.
 BOOLEAN, INTEGER, TEXT, ENUMERATED, SEQUENCE = 0x01, 0x02, 0x04, 0x0A, 0x30
 BIND, SEARCH, EXTENDED = 0x60, 0x63, 0x77
 FOUND = (0x64, 0x73)
-# First choice of a request (a password, a name); the filter « has this attribute ».
+# FIRST tags a request's first choice (a password or a name), and PRESENT a presence filter.
 FIRST, PRESENT = 0x80, 0x87
 LONG = 0x80
 ANSWER_BYTES = 65536
 
 
 class Call(NamedTuple):
-    """``authority`` is PEM; without ``base``, nothing is searched."""
+    """The parameters of a probe. ``authority`` is PEM. Without ``base``, no search is made."""
 
     address: str
     port: int
@@ -39,7 +39,7 @@ class Call(NamedTuple):
 
 
 def problem(call: Call) -> str:
-    """Return why nobody could log in, in French; nothing when all is well."""
+    """Return why LDAP logins would fail, in French, or an empty string."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.minimum_version = ssl.TLSVersion.TLSv1_2
     tls.set_ciphers(call.suites)
@@ -67,7 +67,7 @@ def _conversation(call: Call, tls: ssl.SSLContext) -> str:
         with tls.wrap_socket(clear, server_hostname=call.name) as link:
             proof = _value(TEXT, call.account.encode()) + _value(FIRST, call.password.encode())
             code = _ask(link, 2, BIND, _value(INTEGER, b"\3") + proof)
-            if not call.base:  # it may refuse the anonymous: it has answered
+            if not call.base:  # any answer is enough, even a refused anonymous bind
                 return ""
             if code:
                 return f"il refuse LDAP_BIND_DN et LDAP_BIND_PASSWORD (code LDAP {code})"
@@ -76,7 +76,7 @@ def _conversation(call: Call, tls: ssl.SSLContext) -> str:
 
 
 def _base_search(base: str) -> bytes:
-    """Return a search for this entry alone, without its attributes (« 1.1 »)."""
+    """Return a search request for the base entry alone, with no attributes ("1.1")."""
     zeros = (ENUMERATED, ENUMERATED, INTEGER, INTEGER, BOOLEAN)
     return (
         _value(TEXT, base.encode())
@@ -102,7 +102,7 @@ def _ask(link: socket.socket, number: int, request: int, content: bytes) -> int:
         if tag != SEQUENCE or size > ANSWER_BYTES:
             raise ValueError(tag)
         answer = _inside(message := _read(link, size))
-        answer = answer[message[1] :]  # after the message's number
+        answer = answer[message[1] :]  # skip the message ID
         if answer[0] not in FOUND:
             return _inside(_inside(answer))[0]
 

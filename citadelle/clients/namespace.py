@@ -1,7 +1,7 @@
-"""Rules of ours in a machine's network namespace, put there from outside.
+"""Run nft and tc in a node's network namespace, from a one-off container.
 
-A short-lived helper container carries nft and tc into the namespace, so that no component gets a
-right for it; a table of our own holds the rules, and goes as one.
+No component then needs NET_ADMIN for this. The rules go in a separate nftables table, so that they
+can be removed all at once.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ HELPER_SECONDS = 60
 
 
 def table(name: str, incoming: Sequence[str], outgoing: Sequence[str], comment: str = "") -> str:
-    """Return a table that applies these rules to what does not stay on loopback.
+    """Return an nftables table that applies these rules to all traffic except loopback.
 
-    Priority -300 (raw): before any other table, whatever the state of the connection.
+    Priority -300 (raw) puts it before any other table, whatever the state of the connection.
     """
     chains = [f'  comment "{comment}"\n'] if comment else []
     for hook, rules in (("input", incoming), ("output", outgoing)):
@@ -32,12 +32,12 @@ def table(name: str, incoming: Sequence[str], outgoing: Sequence[str], comment: 
 
 
 def cleared(name: str) -> str:
-    """Return what removes a table, there or not; a new one may follow in the same transaction."""
+    """Return nft commands that drop a table if it exists. A new one may follow atomically."""
     return f"table {name} {{}}\ndelete table {name}\n"
 
 
 def addresses(topology: Topology, nodes: Iterable[str], networks: Iterable[str] = ()) -> str:
-    """Return, as a set of nft, the nodes' addresses on these networks (all of them if none)."""
+    """Return an nft set of the nodes' addresses on these networks (by default, on all)."""
     found = [
         str(topology.address(node, network))
         for node in nodes
@@ -48,28 +48,28 @@ def addresses(topology: Topology, nodes: Iterable[str], networks: Iterable[str] 
 
 
 def holder(topology: Topology, node: str) -> str:
-    """Return the container whose network namespace is the node's, by the engine's name."""
+    """Return the container that owns a node's network namespace: its pause container, or itself."""
     own = f"{node}-net"
     return topology.container(own if own in topology.pause_containers else node)
 
 
 def running(container: str) -> bool:
-    """Tell whether the namespace exists: that of a dead container is gone, and its rules too."""
+    """Tell whether the namespace exists. It disappears, with its rules, when the container dies."""
     return engine.containers.get(container).running
 
 
 def image(topology: Topology, node: str = "") -> str:
-    """Return the image of the pods' networks (nft, tc), by the digest that a node's has now."""
+    """Return the ID of the pod image (with nft and tc) that a node currently runs."""
     pod = holder(topology, node or topology.pg[0])
     return engine.containers.get(pod).image_id
 
 
 def helper(image: str, network: str) -> Confined:
-    """Return a container that may change the network that it joins, and nothing else."""
+    """Return a container that joins a network with NET_ADMIN as its only capability."""
     return Confined(image, network, user=0, rights=["NET_ADMIN"])
 
 
 def run(container: str, image: str, program: str, *argv: str, stdin: str = "") -> str:
-    """Run a program of the image in the network namespace of a container; return what it says."""
+    """Run a program of the image in a container's network namespace and return its output."""
     inside = helper(LocatedName(image, engine.where(container)), f"container:{container}")
     return inside.run(program, *argv, stdin=stdin.encode(), seconds=HELPER_SECONDS)

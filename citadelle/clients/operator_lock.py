@@ -1,4 +1,4 @@
-"""One operator changes the cluster at a time: flock(1), on the first machine that answers."""
+"""Let one operator at a time change the cluster, with flock(1) on the first reachable machine."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from citadelle.base.progress import printable
 from citadelle.clients import ssh
 from citadelle.model.topology.machine import Machine
 
-# Held as long as its standard input is open: the end of the operator's program, or of his
-# connection, gives it back. `machines.prepare` makes the folder, for those who may drive Docker.
+# The lock is held while stdin is open, so it is released when the operator's program or connection
+# ends. `machines.prepare` creates the folder for the accounts that may use Docker.
 HOLD = """
 place=/opt/citadelle/conduite
 [ -d "$place" ] || place=/tmp
@@ -31,34 +31,34 @@ cat >/dev/null; rm -f "$own"
 
 @contextmanager
 def taken(machines: Sequence[Machine], task: str) -> Iterator[None]:
-    """Let no other operator change what is on these machines meanwhile.
+    """Hold the operator lock of these machines for the duration of the block.
 
     Raises:
-        CitadelleError: when another one does, saying who, from where and since when; or when no
-            machine answers.
+        CitadelleError: when another operator holds it (the message says who, from where and since
+            when), or when no machine answers.
     """
     now = datetime.now().astimezone()
     account = f"{getpass.getuser()} sur {socket.gethostname()}"
     who = shlex.quote(f"« invoke {task} », {account}, depuis {now:%H:%M:%S}")
-    line = _line(machines, HOLD.format(who=who))
+    line = _command_line(machines, HOLD.format(who=who))
     pipe = subprocess.PIPE
-    # Out of reach of Ctrl-C: an interrupted command keeps the lock while it undoes its work.
+    # A new session ignores Ctrl-C, so an interrupted command keeps the lock while it rolls back.
     with subprocess.Popen(
         line, text=True, stdin=pipe, stdout=pipe, start_new_session=True
-    ) as holder:
-        assert holder.stdout is not None  # noqa: S101  # asked for above
-        # An empty line once it is held; nothing at all when it could not be asked for.
-        if not (said := holder.stdout.readline()):
+    ) as process:
+        assert process.stdout is not None  # noqa: S101  # asked for above
+        # The script prints an empty line once it has the lock, and nothing if it could not run.
+        if not (answer := process.stdout.readline()):
             raise CitadelleError(
                 "La machine qui sait si un autre exploitant travaille ici s'est tue : relancez."
             )
-        if who := printable(said.strip()):
+        if who := printable(answer.strip()):
             raise CitadelleError(f"Un autre exploitant travaille ici : {who}. Attendez sa fin.")
         yield
 
 
-def _line(machines: Sequence[Machine], command: str) -> list[str]:
-    """Return what runs it on the first machine that answers: the same for everybody."""
+def _command_line(machines: Sequence[Machine], command: str) -> list[str]:
+    """Return the command line for the first machine that answers, which all operators share."""
     problems = []
     for machine in machines:
         try:

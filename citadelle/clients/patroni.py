@@ -1,4 +1,4 @@
-"""Patroni, seen by the operator: who is the primary, and the shared configuration."""
+"""Query Patroni's REST API for the leader and the members, and update the shared configuration."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Member:
 
 
 class Patroni:
-    """The REST API of every pod, through its guard."""
+    """A client of every node's REST API, which it reaches through the node's gateway."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.topology = cluster.topology
@@ -40,11 +40,11 @@ class Patroni:
         return https.request(self.tls, method, address, port, path, server_name=node, **options)
 
     def members(self) -> list[Member]:
-        """Return the cluster as the first node that answers sees it; empty when none does."""
+        """Return the members according to the first node that answers, or an empty list."""
         return self.view()[0]
 
     def view(self) -> tuple[list[Member], bool]:
-        """Return the members, and whether maintenance mode is on: nobody is promoted then."""
+        """Return the members, and whether maintenance mode (no automatic failover) is on."""
         for node in self.topology.pg:
             try:
                 found = self.request(node, "GET", "/cluster").json()
@@ -54,12 +54,12 @@ class Patroni:
         return [], False
 
     def major(self) -> str | None:
-        """Return the major version of the PostgreSQL that runs, as the first to answer says it."""
-        said = (self.state(node).get("server_version") for node in self.topology.pg)
-        return next((str(number // 10_000) for number in said if number), None)
+        """Return the running PostgreSQL major version, from the first node that reports it."""
+        reported = (self.state(node).get("server_version") for node in self.topology.pg)
+        return next((str(number // 10_000) for number in reported if number), None)
 
     def state(self, node: str, path: str = "/patroni") -> dict[str, Any]:
-        """Return what a node says of itself; nothing when it does not answer."""
+        """Return a node's own status, or an empty dictionary if it does not answer."""
         try:
             found: dict[str, Any] = self.request(node, "GET", path).json()
         except (httpx.HTTPError, ValueError):
@@ -67,7 +67,7 @@ class Patroni:
         return found
 
     def damaged(self, node: str) -> bool:
-        """Tell whether a node says that it has read a page whose checksum is wrong."""
+        """Tell whether a node reports a page checksum failure."""
         try:
             metrics = self.request(node, "GET", "/metrics").text
         except httpx.HTTPError:
@@ -75,15 +75,15 @@ class Patroni:
         return bool(re.search(r"^citadelle_checksum_failures [1-9]", metrics, re.M))
 
     def leader(self) -> str | None:
-        """Return the node that says itself that it holds the lock and runs, if any.
+        """Return the node that reports itself as the running primary, if any.
 
-        The member list could name one that is restarting, because its lease outlives it; and
-        ``/primary`` answers 200 as soon as the lock is held, before PostgreSQL has started.
+        The member list is not used, because a restarting node keeps its lease. The status code is
+        not enough either: ``/primary`` returns 200 once the lock is held, before PostgreSQL starts.
         """
         return next((node for node in self.topology.pg if self._is_primary(node)), None)
 
     def require_leader(self) -> str:
-        """Return the primary; CitadelleError when there is none."""
+        """Return the primary, or raise CitadelleError if there is none."""
         if (leader := self.leader()) is None:
             raise CitadelleError(
                 "Aucun primaire : « invoke status » dit pourquoi. Relancez quand il y en a un."
@@ -93,22 +93,22 @@ class Patroni:
     def _is_primary(self, node: str) -> bool:
         try:
             response = self.request(node, "GET", "/primary")
-            said = response.json()
-            running = (said.get("state"), said.get("role")) == ("running", "primary")
+            reported = response.json()
+            running = (reported.get("state"), reported.get("role")) == ("running", "primary")
         except (httpx.HTTPError, ValueError):
             return False
         return response.status_code == httpx.codes.OK and running
 
     def configuration(self, node: str) -> dict[str, Any]:
-        """Return the shared configuration; CitadelleError when the node does not answer."""
+        """Return the shared configuration. Raise CitadelleError if the node does not answer."""
         try:
             found: dict[str, Any] = self.request(node, "GET", "/config").json()
         except (httpx.HTTPError, ValueError) as error:
-            raise _silent(node, error) from None
+            raise _no_answer(node, error) from None
         return found
 
     def ensure_configuration(self, wanted: dict[str, Any]) -> bool:
-        """Lay ``wanted`` over the shared configuration; return whether it was changed."""
+        """Merge ``wanted`` into the shared configuration and return whether it changed."""
         leader = self.require_leader()
         current = self.configuration(leader)
         if _merged(current, wanted) == current:
@@ -116,7 +116,7 @@ class Patroni:
         try:
             response = self.request(leader, "PATCH", "/config", body=wanted, auth=self.auth)
         except httpx.HTTPError as error:
-            raise _silent(leader, error) from None
+            raise _no_answer(leader, error) from None
         if response.status_code != httpx.codes.OK:
             raise CitadelleError(
                 f"Patroni ({leader}) refuse la configuration : {response.status_code} "
@@ -125,7 +125,7 @@ class Patroni:
         return True
 
 
-def _silent(node: str, error: Exception) -> CitadelleError:
+def _no_answer(node: str, error: Exception) -> CitadelleError:
     return CitadelleError(f"Patroni ({node}) ne répond pas ({error}) : relancez « invoke up ».")
 
 
@@ -134,7 +134,7 @@ def _member(row: dict[str, Any]) -> Member:
     return Member(
         name=row["name"],
         role=row["role"],
-        # What Patroni calls any replica that has a restore_command and does not stream.
+        # Patroni reports this for any replica that has a restore_command and is not streaming.
         state="running" if row["state"] == "in archive recovery" else row["state"],
         timeline=row.get("timeline"),
         lag_bytes=0 if row["role"] == "leader" else lag if isinstance(lag, int) else None,
@@ -142,7 +142,7 @@ def _member(row: dict[str, Any]) -> Member:
 
 
 def _merged(base: dict[str, Any], patch: dict[str, Any]) -> dict[str, Any]:
-    """Return ``base`` with ``patch`` laid over it, dictionary by dictionary."""
+    """Return ``base`` with ``patch`` merged into it recursively."""
     result = dict(base)
     for key, value in patch.items():
         inner = result.get(key)

@@ -1,4 +1,4 @@
-"""pgBackRest beside its repository: what there is, and the orders that it takes."""
+"""Run pgBackRest and the programs of docker/backup/ in the repository's jobs container."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from citadelle.model.topology import Topology
 STANZA = "main"
 COMMAND = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", f"--stanza={STANZA}")
 KEEPER = ("python3", "/usr/local/lib/citadelle/backup/keeper.py")
-# A repository that is down is told within that time.
+# A repository that is down is reported within this time.
 LOOK_SECONDS = 10
-# One of four weeks has hundreds of thousands of segments, and other work.
+# A four-week repository has hundreds of thousands of segments, and may be busy.
 READ_SECONDS = 600
 
 
@@ -26,26 +26,26 @@ def jobs(topology: Topology) -> str:
 
 
 def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
-    """Return what docker/backup/keeper.py says of the repository; CitadelleError if it cannot."""
-    said = engine.execute(jobs(topology), *KEEPER, "state", seconds=seconds)
-    found: dict[str, Any] = json.loads(said)
+    """Return the repository's state from docker/backup/keeper.py, or raise CitadelleError."""
+    output = engine.execute(jobs(topology), *KEEPER, "state", seconds=seconds)
+    found: dict[str, Any] = json.loads(output)
     return found
 
 
 def check(topology: Topology) -> None:
-    """Look for the files of every backup; `state` then says which are damaged."""
+    """Check that the files of every backup exist. `state` then lists the damaged backups."""
     require_current(topology)
     engine.execute(jobs(topology), *KEEPER, "check", seconds=READ_SECONDS)
 
 
 def outdated(topology: Topology) -> bool:
     """Tell whether the repository still runs the image of a release without jobs.py."""
-    # An absent file is the answer; an absent container still raises.
+    # A missing file gives an empty output, whereas a missing container still raises.
     return not engine.execute(jobs(topology), "sh", "-c", f"ls {program('jobs')[1]} || true")
 
 
 def require_current(topology: Topology) -> None:
-    """Raise CitadelleError when its image cannot check the backups."""
+    """Raise CitadelleError if the repository's image is too old to check the backups."""
     if outdated(topology):
         raise CitadelleError(
             "Le dépôt a encore l'image d'une version qui ne contrôle pas ses fichiers : « invoke "
@@ -54,14 +54,14 @@ def require_current(topology: Topology) -> None:
 
 
 def program(name: str) -> tuple[str, str]:
-    """Return the command line of one of docker/backup/."""
+    """Return the command line that runs a program of docker/backup/."""
     return "/usr/bin/python3", f"/usr/local/lib/citadelle/backup/{name}.py"
 
 
 def drilled(topology: Topology, when: datetime, seconds: float, problems: Sequence[str]) -> None:
-    """Keep, beside the repository, what came out of a backup that was restored to see.
+    """Record the result of a restore drill next to the repository.
 
-    ``seconds`` is how long its data took to serve.
+    ``seconds`` is the time until the restored data could be served.
     """
     words = ("drilled", str(when.timestamp()), str(seconds), *problems)
     engine.execute(jobs(topology), *KEEPER, *words, seconds=LOOK_SECONDS)
@@ -76,19 +76,19 @@ def damaged_nodes(topology: Topology, seconds: float = LOOK_SECONDS) -> list[str
 
 
 def rebuilt(topology: Topology, node: str) -> None:
-    """Let backups read a node again."""
+    """Record that a damaged node was rebuilt, so that backups may read from it again."""
     if node in damaged_nodes(topology, READ_SECONDS):
         engine.execute(jobs(topology), *KEEPER, "rebuilt", node, seconds=LOOK_SECONDS)
 
 
 def order(topology: Topology, *words: str, seconds: float = 60) -> str:
-    """Have pgBackRest do something, and return what it said."""
+    """Run a pgBackRest command and return its output."""
     return engine.execute(jobs(topology), *COMMAND, *words, seconds=seconds)
 
 
 def running(topology: Topology) -> dict[str, Any]:
-    """Return how far the backup is that is being taken, in bytes; nothing between two."""
-    said = order(topology, "info", "--output=json", seconds=LOOK_SECONDS)
-    found = json.loads(said, strict=False)  # it may quote what a wrong key made of the repository
+    """Return the progress in bytes of the running backup, or an empty dictionary if none runs."""
+    output = order(topology, "info", "--output=json", seconds=LOOK_SECONDS)
+    found = json.loads(output, strict=False)  # with a wrong key, the output may quote binary data
     locks = (stanza["status"]["lock"]["backup"] for stanza in found)
     return next((lock for lock in locks if lock["held"]), {})

@@ -1,7 +1,7 @@
-"""The poolers' consoles, as their administrator by TLS: look, pause, resume.
+"""Inspect, pause and resume the poolers through PgBouncer's admin console, over TLS.
 
-Not by ``docker exec``: starting a process in a container takes up to a second on a busy machine,
-an open console answers in milliseconds; and a password in a TLS session is on no command line.
+An open console answers in milliseconds, whereas ``docker exec`` takes up to a second on a busy
+machine. A TLS session also keeps the password off every command line.
 """
 
 from __future__ import annotations
@@ -26,13 +26,14 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
-# PgBouncer's pseudo-database, and what it says of a RESUME without PAUSE (src/admin.c).
+# The admin console is this virtual database.
 CONSOLE = "pgbouncer"
-# The pool mode of a database whose clients keep their connection until they leave.
+# In this pool mode, a client keeps its server connection until it disconnects.
 SESSION = "session"
+# PgBouncer answers this to a RESUME without a PAUSE (src/admin.c).
 NOT_PAUSED = "is not paused"
-# PgBouncer ends a PAUSE when its event loop turns; once nobody speaks, that is every 333 ms
-# (full_maint_period in src/janitor.c). Any query on another console turns it.
+# PgBouncer completes a PAUSE when its event loop runs, which is every 333 ms when it is idle
+# (full_maint_period in src/janitor.c). Any query on another console wakes the loop.
 NUDGE_SECONDS = 0.01
 # A pooler that listens answers in milliseconds.
 LISTEN_SECONDS = 3.0
@@ -42,7 +43,7 @@ Connection = psycopg.Connection[dict[str, Any]]
 
 @dataclass(frozen=True)
 class Database:
-    """One database of one pooler; ``read_only`` when it leads to the replicas."""
+    """One database of one pooler. It is ``read_only`` when it routes to the replicas."""
 
     pooler: str
     name: str
@@ -53,7 +54,7 @@ class Database:
 
 @dataclass
 class Order:
-    """One order on a console of its own; ``error`` once it was refused, in PgBouncer's words."""
+    """A command with its own console connection. ``error`` holds the message if it failed."""
 
     database: Database
     text: str
@@ -62,39 +63,41 @@ class Order:
 
 
 def console(cluster: Cluster, pooler: str) -> Connection:
-    """Open a pooler's console; CitadelleError when it does not answer."""
+    """Open a pooler's admin console. Raise CitadelleError if it does not answer."""
     s = cluster.settings
     point = cluster.topology.endpoint("pooled", pooler)
     parameters = connect.parameters(cluster, "pooled") | {
-        **_entered(cluster.topology, pooler),
+        **_console_address(cluster.topology, pooler),
         "host": point.host,
         "dbname": CONSOLE,
         "user": s.pgbouncer_admin_user,
         "password": s.pgbouncer_admin_password.reveal(),
     }
     try:
-        # The console only speaks the simple protocol: ClientCursor, and no transaction.
+        # The console supports only the simple query protocol, hence ClientCursor and autocommit.
         return psycopg.connect(
             **parameters, autocommit=True, cursor_factory=ClientCursor, row_factory=dict_row
         )
     except psycopg.Error as error:
-        raise CitadelleError(f"La console de {pooler} ne répond pas : {_first(error)}") from None
+        raise CitadelleError(
+            f"La console de {pooler} ne répond pas : {_first_line(error)}"
+        ) from None
 
 
-def _entered(topology: Topology, pooler: str) -> dict[str, str]:
-    """Return where libpq goes: pgbouncer_hba.conf only admits who is on the pooler's machine.
+def _console_address(topology: Topology, pooler: str) -> dict[str, str]:
+    """Return libpq's address for a console, which pgbouncer_hba.conf opens only to its machine.
 
-    By its published port, that machine itself comes from BIND_ADDRESS unless that is loopback.
+    Through the published port, that machine would appear as BIND_ADDRESS, unless that is loopback.
     """
-    place, port = topology.inside(pooler, "front"), topology.settings.pgbouncer_port
-    return tunnel.libpq(place.machine, place, port)
+    address, port = topology.inside(pooler, "front"), topology.settings.pgbouncer_port
+    return tunnel.libpq(address.machine, address, port)
 
 
 def listens(topology: Topology, pooler: str) -> bool:
-    """Tell whether a pooler takes clients: its published port offers TLS.
+    """Tell whether a pooler accepts clients, by checking that its published port offers TLS.
 
-    Its health check asks its own socket, which is still there once the port is closed (a drain
-    whose `roll` was killed, see :func:`close_port`).
+    Its health check is not enough: it uses the Unix socket, which remains once the port is closed.
+    That happens when `roll` is killed during a drain (see :func:`close_port`).
     """
     point = topology.endpoint("pooled", pooler)
     try:
@@ -115,7 +118,7 @@ def consoles(cluster: Cluster) -> Iterator[dict[str, Connection]]:
 def opened(cluster: Cluster, pooler: str) -> closing[Connection]:
     """Return a console for a ``with`` block.
 
-    ``closing``: psycopg's own block would say ROLLBACK on a console that still waits for PAUSE.
+    psycopg's own context manager would send ROLLBACK to a console that still waits for PAUSE.
     """
     return closing(console(cluster, pooler))
 
@@ -123,9 +126,9 @@ def opened(cluster: Cluster, pooler: str) -> closing[Connection]:
 def databases(
     topology: Topology, pooler: str, connection: Connection, *, sessions: bool = False
 ) -> list[Database]:
-    """Return the databases that can be paused, as the pooler has them now; its lookups' too.
+    """Return the pooler's databases that can be paused, including the one for auth queries.
 
-    The primary's session entries on request only: their PAUSE waits until each client has left.
+    The primary's session-mode entries need ``sessions``: their PAUSE waits for every client to go.
     """
     read_only = topology.settings.haproxy_ro_port
     found = (
@@ -143,26 +146,26 @@ def databases(
 
 
 def served(connection: Connection) -> dict[str, tuple[int, int, bool]]:
-    """Return, for the applications' databases, the port, the bound, and whether by session."""
+    """Return each application database's port, connection limit, and whether it is session-mode."""
     found = {}
     for row in _rows(connection, "SHOW DATABASES"):
         if row["name"] not in (CONSOLE, "postgres"):
             session = row["pool_mode"] == SESSION
-            # The other of the two follows the demand.
+            # The other of these two settings varies with the demand.
             bound = row["pool_size" if session else "max_connections"]
             found[row["name"]] = (int(row["port"]), int(bound), session)
     return found
 
 
 def read_again(connection: Connection) -> None:
-    """Read the files again: databases, who may enter; nobody is cut."""
-    _told(connection, "RELOAD")
+    """Reload the configuration and authentication files without disconnecting any client."""
+    _execute(connection, "RELOAD")
 
 
 def wait_longer(connection: Connection, seconds: int) -> None:
-    """Let clients wait so long to enter, and for a server; until its files are read again."""
+    """Set the clients' login and query wait timeouts, until the next reload."""
     for name in ("client_login_timeout", "query_wait_timeout"):
-        _told(connection, f"SET {name} = '{seconds}'")
+        _execute(connection, f"SET {name} = '{seconds}'")
 
 
 def paused(connection: Connection) -> bool:
@@ -181,7 +184,7 @@ def held(connection: Connection) -> list[str]:
 
 
 def pools(connection: Connection) -> list[dict[str, Any]]:
-    """Return what the pooler says of each pool (``SHOW POOLS``), its console's excepted."""
+    """Return the rows of ``SHOW POOLS``, except the console's."""
     return [row for row in _rows(connection, "SHOW POOLS") if row["database"] != CONSOLE]
 
 
@@ -191,12 +194,12 @@ def logging_in(connection: Connection) -> int:
 
 
 def client_rows(connection: Connection) -> list[dict[str, Any]]:
-    """Return what the pooler says of each client (``SHOW CLIENTS``), consoles excepted."""
+    """Return the rows of ``SHOW CLIENTS``, except the console's."""
     return [row for row in _rows(connection, "SHOW CLIENTS") if row["database"] != CONSOLE]
 
 
 def server_rows(connection: Connection) -> list[dict[str, Any]]:
-    """Return what the pooler says of each connection to PostgreSQL (``SHOW SERVERS``)."""
+    """Return the rows of ``SHOW SERVERS``, one for each connection to PostgreSQL."""
     return _rows(connection, "SHOW SERVERS")
 
 
@@ -213,36 +216,38 @@ def transactions(connection: Connection) -> dict[str, int]:
 
 
 def close_idle(connection: Connection, seconds: float) -> None:
-    """Close clients between two transactions for so long, from now on and until a restart."""
-    _told(connection, f"SET client_idle_timeout = '{seconds}'")
+    """Disconnect clients that are idle for ``seconds``, from now until the pooler restarts."""
+    _execute(connection, f"SET client_idle_timeout = '{seconds}'")
 
 
 def close_sessions(connection: Connection) -> None:
-    """Close the clients that keep their connection: to PgBouncer they are never idle."""
+    """Disconnect the session-mode clients, which PgBouncer never considers idle."""
     for row in _rows(connection, "SHOW DATABASES"):
         if row["pool_mode"] == SESSION:
-            _told(connection, f"KILL {console_word(row['name'])}")
+            _execute(connection, f"KILL {console_word(row['name'])}")
 
 
 def close_port(connection: Connection) -> None:
-    """Take no new client, end once those that are there have left; only a restart undoes it."""
-    _told(connection, "SHUTDOWN WAIT_FOR_CLIENTS")
+    """Stop accepting clients and exit once the last one has left. Only a restart undoes this."""
+    _execute(connection, "SHUTDOWN WAIT_FOR_CLIENTS")
 
 
 def _rows(connection: Connection, query: str) -> list[dict[str, Any]]:
-    return _told(connection, query).fetchall()
+    return _execute(connection, query).fetchall()
 
 
-def _told(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any]]:
-    """Give an order to a console; CitadelleError when it is gone."""
+def _execute(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any]]:
+    """Run a console command. Raise CitadelleError if it fails."""
     try:
         return connection.execute(order.encode())
     except psycopg.Error as error:
-        raise CitadelleError(f"Une console de PgBouncer ne répond plus : {_first(error)}") from None
+        raise CitadelleError(
+            f"Une console de PgBouncer ne répond plus : {_first_line(error)}"
+        ) from None
 
 
 def resume(connection: Connection, database: str) -> bool:
-    """Let a database's clients go on; return whether it was still paused."""
+    """Resume a database and return whether it was still paused."""
     try:
         connection.execute(f"RESUME {console_word(database)}".encode())
     except psycopg.DatabaseError as error:
@@ -253,22 +258,22 @@ def resume(connection: Connection, database: str) -> bool:
 
 
 def give(orders: Sequence[Order], seconds: float, idle: Collection[Connection] = ()) -> list[Order]:
-    """Send every order at once; return those that did not end well within ``seconds``.
+    """Send all commands at once, and return those that failed or took more than ``seconds``.
 
-    One thread: a waiting PAUSE blocks its console only. An order that is still waiting leaves
-    its connection unusable. On the ``idle`` consoles PgBouncer is made to look again meanwhile.
+    One thread is enough, as a pending PAUSE blocks only its own console. A command still pending
+    leaves its connection unusable. The ``idle`` consoles are used to wake PgBouncer's event loop.
     """
     waiting = {order.connection.fileno(): order for order in orders}
     with selectors.DefaultSelector() as selector:
         for descriptor, order in list(waiting.items()):
-            if _sent(order):
+            if _send(order):
                 selector.register(descriptor, selectors.EVENT_READ)
             else:
                 del waiting[descriptor]
         deadline = time.monotonic() + seconds
         while waiting and (left := deadline - time.monotonic()) > 0:
             for key, _ in selector.select(min(left, NUDGE_SECONDS)):
-                if _ended(waiting[key.fd]):
+                if _poll(waiting[key.fd]):
                     selector.unregister(key.fd)
                     del waiting[key.fd]
             _nudge(idle if waiting else ())
@@ -276,26 +281,26 @@ def give(orders: Sequence[Order], seconds: float, idle: Collection[Connection] =
     return [order for order in orders if order.error or order in late]
 
 
-def _sent(order: Order) -> bool:
-    """Send an order; one that the console cannot be told is noted as its error."""
+def _send(order: Order) -> bool:
+    """Send a command without waiting. If that fails, record the error and return False."""
     try:
         order.connection.pgconn.send_query(order.text.encode())
         order.connection.pgconn.flush()
     except psycopg.OperationalError as error:
-        order.error = _first(error)
+        order.error = _first_line(error)
         return False
     return True
 
 
 def _nudge(idle: Iterable[Connection]) -> None:
-    """Turn each pooler's event loop; one that is gone fails its own order."""
+    """Wake each pooler's event loop. A dead pooler is ignored here, as its own command fails."""
     for connection in idle:
         with suppress(psycopg.Error):
             connection.execute(b"SHOW VERSION")
 
 
-def _ended(order: Order) -> bool:
-    """Read what has come; note an error. Everything has come with the end of the answer."""
+def _poll(order: Order) -> bool:
+    """Read the available results, record any error, and tell whether the command has finished."""
     connection = order.connection.pgconn
     try:
         connection.consume_input()
@@ -306,7 +311,7 @@ def _ended(order: Order) -> bool:
             if result.status == ExecStatus.FATAL_ERROR:
                 order.error = result.get_error_message()
     except psycopg.OperationalError as error:
-        order.error = _first(error)
+        order.error = _first_line(error)
         return True
     return False
 
@@ -316,5 +321,5 @@ def names(found: Iterable[Database]) -> str:
     return ", ".join(f"{d.pooler}/{d.name}" for d in found)
 
 
-def _first(error: Exception) -> str:
+def _first_line(error: Exception) -> str:
     return (str(error).strip().splitlines() or [type(error).__name__])[0]

@@ -1,4 +1,4 @@
-"""A command fed and read at the same time, for more than memory holds."""
+"""Write to a command and read from it at the same time, for data too large for memory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 
 Feed = Callable[[IO[bytes]], None]
-# Of a message, which may quote a whole row.
+# Messages are cut at this width, because one may quote a whole row.
 WIDTH = 300
 BUFFER = 2**16
 
@@ -24,12 +24,12 @@ def through(
 ) -> Iterator[Iterable[bytes]]:
     """Yield the lines of a command's output while ``feed`` writes its input.
 
-    ``heard`` gets each of its messages.
+    ``heard`` is called with each line of its standard error.
 
     Raises:
-        CitadelleError: when it fails, with its last messages; else what ``feed`` raised.
+        CitadelleError: with its last messages, if it fails. Errors of ``feed`` are re-raised.
     """
-    pipe, said = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
+    pipe, last_messages = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
     process = subprocess.Popen(argv, BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
     entry, output, messages = process.stdin, process.stdout, process.stderr
     assert entry and output and messages  # noqa: S101, PT018  # asked for above
@@ -40,8 +40,8 @@ def through(
 
     def listen() -> None:
         for line in messages:
-            said.append(line.decode(errors="replace").rstrip()[:WIDTH])
-            heard(said[-1])
+            last_messages.append(line.decode(errors="replace").rstrip()[:WIDTH])
+            heard(last_messages[-1])
 
     def lines() -> Iterator[bytes]:
         yield from output
@@ -49,7 +49,7 @@ def through(
         listening.result()
         writing.result()
         if code:
-            raise CitadelleError("\n".join((f"{what} a échoué :", *said)))
+            raise CitadelleError("\n".join((f"{what} a échoué :", *last_messages)))
 
     with output, messages, ThreadPoolExecutor(2) as pool:
         writing, listening = pool.submit(write), pool.submit(listen)

@@ -1,4 +1,4 @@
-"""PostgreSQL as its superuser: by the local socket of a node's container, the only way in."""
+"""Run SQL and read replica lag as the superuser, who can only use a node's local socket."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from citadelle.clients import engine
 from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 
-# A client asks for TLS, the server agrees (PostgreSQL manual, 53.2.10).
+# These are a client's TLS request and the server's acceptance (PostgreSQL manual, 53.2.10).
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 SSL_ACCEPTED = b"S"
-# It cancels another session's statement: this, then which one and its key (8 bytes).
+# A cancel request is this header, followed by the backend's PID and secret key (8 bytes).
 CANCEL_REQUEST = bytes.fromhex("0000001004d2162e")
-# Tens of gigabytes of memory, to slow disks.
+# A checkpoint may have to write tens of gigabytes to slow disks.
 CHECKPOINT_SECONDS = 1800
-# Whatever databases.yml sets for an application's sessions.
+# These options override the settings that databases.yml gives to an application's sessions.
 OPTIONS = (
     "-csearch_path= -cdatestyle=iso -cintervalstyle=postgres -cdefault_transaction_read_only=off "
     r"-cdefault_transaction_isolation=read\\ committed"
@@ -21,26 +21,26 @@ OPTIONS = (
 
 
 def psql_argv(topology: Topology, *, database: str = "postgres") -> list[str]:
-    """Return the command that is superuser inside a PostgreSQL container (peer, local socket).
+    """Return the superuser's psql command for a PostgreSQL container (peer, local socket).
 
-    Where an application creates objects, an unqualified name only ever means the system's (manual,
-    5.10.6). The role has the same setting, from the first ``up`` of this version on.
+    In an application's database, search_path is empty so that an unqualified name always means a
+    system object (manual, 5.10.6). ``up`` also gives the role the same setting.
     """
     s = topology.settings
     other = f"dbname={quoting.conninfo(database)} client_encoding=UTF8 options='{OPTIONS}'"
-    place = database if database == "postgres" else other
+    dbname = database if database == "postgres" else other
     return [
         "psql",
         "--host=/run/postgresql",
         f"--port={s.pg_port}",
         f"--username={s.postgres_user}",
-        f"--dbname={place}",
+        f"--dbname={dbname}",
         "--no-psqlrc",
     ]
 
 
 def checkpoint(topology: Topology, node: str) -> None:
-    """Write what is in memory now, so that a stop or a promotion does not wait for it."""
+    """Run a checkpoint now, so that a later shutdown or promotion does not wait for one."""
     run_sql(topology, node, "CHECKPOINT;", seconds=CHECKPOINT_SECONDS)
 
 

@@ -1,12 +1,12 @@
-"""Command lines of the programs of docker/, in an image of this release or of an earlier one."""
+"""Build command lines for the programs of docker/, in current and older images."""
 
 from __future__ import annotations
 
 FOLDER = "/usr/local/lib/citadelle"
-# Up to 942d7a4, most programs lay in FOLDER itself.
+# In images up to release 942d7a4, most programs are directly in this folder.
 RUN = 'file=$0/$1; [ -e "$file" ] || file=$0/${1#*/}; shift; exec /usr/bin/python3 "$file" "$@"'
 
 
 def command(path: str) -> tuple[str, ...]:
-    """Return what runs the file that has this path below docker/."""
+    """Return the command that runs docker/``path`` in an image of this or an earlier release."""
     return "sh", "-c", RUN, FOLDER, path

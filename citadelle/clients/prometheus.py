@@ -1,4 +1,4 @@
-"""The cluster's own Prometheus, as a browser with the password of its page sees it."""
+"""Query the cluster's Prometheus over HTTPS, with the password of its web interface."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 
-# Between two looks at what fired.
+# This is the resolution of the query for fired alerts.
 STEP_SECONDS = 1
 
 
 class Prometheus:
-    """Its page and its HTTP interface."""
+    """A client of Prometheus's web interface and HTTP API."""
 
     def __init__(self, cluster: Cluster, password: str | None = None) -> None:
         s = cluster.settings
@@ -28,7 +28,7 @@ class Prometheus:
         self.auth = s.watch_user, password or s.watch_password.reveal()
 
     def ask(self, path: str, method: str = "GET") -> httpx.Response:
-        """Send one request; CitadelleError when no answer comes."""
+        """Send one request. Raise CitadelleError if there is no answer."""
         host, port = self.point.host, self.point.port
         try:
             return https.request(
@@ -40,9 +40,9 @@ class Prometheus:
             ) from None
 
     def fired(self, since: datetime) -> dict[str, float]:
-        """Return which alerts fired after a moment, each with the seconds until it first did.
+        """Return the alerts that began to fire after ``since``, each with its delay in seconds.
 
-        Not those that fired already.
+        Alerts that were already firing are left out.
         """
         window = {"start": since.timestamp(), "end": time.time(), "step": STEP_SECONDS}
         asked = httpx.QueryParams(query='ALERTS{alertstate="firing"}', **window)
@@ -57,12 +57,12 @@ class Prometheus:
         return dict(sorted(found.items(), key=lambda item: item[1]))
 
     def query(self, expression: str) -> list[dict[str, Any]]:
-        """Return the labels of each series that an expression has now, with its value."""
+        """Run an instant query and return the labels and the value of each series."""
         found = self._read(f"query?{httpx.QueryParams(query=expression)}")
         return [row["metric"] | {"value": float(row["value"][1])} for row in found]
 
     def _read(self, path: str) -> list[dict[str, Any]]:
-        """Return the rows of one answer; CitadelleError when it is none."""
+        """Return the result rows of an API call, or raise CitadelleError on an HTTP error."""
         answer = self.ask(f"/api/v1/{path}")
         if answer.is_error:
             advice = "« invoke up », puis un instant"

@@ -1,8 +1,8 @@
-"""Many connections in one SSH session, which needs none of sshd's forwardings.
+"""Multiplex connections over one SSH session, without using sshd's port forwarding.
 
-Both ends run this file: on the server with its own Python (3.9 or later) and the SSH account's
-rights. Only the operator's end asks for connections. Each has a window, so that one that is not
-read holds up no other.
+Both ends run this file, the server with its own Python (3.9 or later) as the SSH account. Only the
+operator's end opens connections. Each connection has a flow-control window, so one that is not
+being read does not block the others.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from itertools import count
 from typing import IO
 
 READY = b"citadelle-relay\n"
-# Kind, connection, length. Empty DATA ends one direction; CLOSE says that nothing more is read.
+# A header is (kind, channel, length). Empty DATA is a half-close; CLOSE means reading has stopped.
 HEADER = struct.Struct("!BII")
 OPEN, DATA, ACK, CLOSE = range(4)
 FRAME_BYTES, WINDOW_FRAMES = 2**17, 32
@@ -27,7 +27,7 @@ CONNECT_SECONDS = 10
 
 
 def spawn(work: Callable[..., object], *arguments: object) -> threading.Thread:
-    """Start a thread that does not keep the program from ending."""
+    """Start a daemon thread."""
     thread = threading.Thread(target=work, args=arguments, daemon=True)
     thread.start()
     return thread
@@ -44,9 +44,9 @@ class Channel:
         link.channels[number] = self
 
     def run(self, target: str = "") -> None:
-        """Copy both ways until both have ended, once connected to ``target`` if there is one."""
+        """Connect to ``target`` if one is given, then copy data until both directions end."""
         with self.local:
-            with suppress(OSError):  # the first read fails too, which the other end is told
+            with suppress(OSError):  # the first read then fails too, which tells the other end
                 if self.local.family == socket.AF_INET:
                     self.local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if target:
@@ -80,7 +80,7 @@ class Channel:
             self.link.send(CLOSE, self.number)
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Stop sending data to the other end."""
         self.closed = True
         self.window.release()
         with suppress(OSError):
@@ -96,20 +96,20 @@ class Link:
         self.numbers, self.lock, self.alive = count(), threading.Lock(), True
 
     def send(self, kind: int, number: int, data: bytes = b"") -> None:
-        """Write one frame; `serve` notices a session that has ended."""
+        """Write one frame. Errors are ignored, because `serve` detects the end of the session."""
         with self.lock, suppress(OSError, ValueError):
             self.sink.write(HEADER.pack(kind, number, len(data)) + data)
             self.sink.flush()
 
     def open(self, client: socket.socket, target: str) -> None:
-        """Connect a client to what listens at the other end: a path, or address:port."""
+        """Connect a client to a target at the other end: a socket path, or address:port."""
         channel = Channel(self, next(self.numbers), client)
         self.send(OPEN, channel.number, target.encode())
         if self.alive:
             channel.run()
 
     def serve(self, *, connects: bool) -> None:
-        """Hand out frames until the session ends, then end every connection."""
+        """Dispatch frames until the session ends, then close every connection."""
         while len(header := self.source.read(HEADER.size)) == HEADER.size:
             kind, number, length = HEADER.unpack(header)
             if length > FRAME_BYTES or len(data := self.source.read(length)) < length:
@@ -126,7 +126,7 @@ class Link:
 
 
 def _receive(channel: Channel, kind: int, data: bytes) -> bool:
-    """Give a frame to its connection; tell whether the other end keeps to the window."""
+    """Pass a frame to its channel, and tell whether the other end respects the window."""
     if kind == DATA:
         channel.incoming.put(data)
     elif kind == ACK:

@@ -1,8 +1,8 @@
-"""One OpenSSH connection a machine, which all that is said to it shares.
+"""Run commands on servers, also as root with sudo, over one shared SSH connection per machine.
 
-Keys, agents, bastions and known hosts are OpenSSH's own business (``~/.ssh/config``). A connection
-for each request would ask for a signature each time, and be refused by sshd's MaxStartups and
-MaxSessions: Compose's own ``ssh://`` is (docker/compose#11677).
+Keys, agents, bastions and known hosts are left to OpenSSH (``~/.ssh/config``). One connection per
+request would need a signature each time, and would hit sshd's MaxStartups and MaxSessions, as
+Compose's ``ssh://`` does (docker/compose#11677).
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.machine import Machine
 
-# A machine beyond a bastion answers in one; with ServerAlive, one that has died is noticed in ten.
+# A machine behind a bastion answers in about 1 s. ServerAlive detects a dead one in 10 s.
 CONNECT_SECONDS = 5
-# Above what the options below let it take.
+# This exceeds the longest wait that the options below allow.
 GIVE_UP_SECONDS = 30
 OPTIONS = (
-    # Several are reached at once: nobody could tell whose question it is.
+    # Several machines are contacted at once, so a prompt could not be attributed to one.
     "BatchMode=yes",
-    # Whoever answers in the machine's place would get every secret.
+    # A server that impersonated the machine would receive every secret.
     "StrictHostKeyChecking=yes",
     f"ConnectTimeout={CONNECT_SECONDS}",
     "ServerAliveInterval=5",
     "ServerAliveCountMax=2",
-    # Those of the operator's own config may be taken by his terminal, and are not asked for.
+    # The forwardings in the operator's own config are not needed, and their ports may be in use.
     "ClearAllForwardings=yes",
-    # The next command finds it open; a key on a token is not touched each time.
+    # The next command reuses the connection, so a hardware key is not touched each time.
     "ControlPersist=10m",
 )
-# One that did not answer is not asked again at once: `status` would wait for each of its nodes.
+# A failure is cached for this long. Otherwise `status` would wait once per node of the machine.
 SILENT_SECONDS = 5
-# The exit code of ssh itself, when the connection fails.
+# ssh exits with this code when the connection itself fails.
 LOST = 255
-# What OpenSSH says (always in English), and what to do about it.
+# This maps OpenSSH's messages (always in English) to advice for the operator.
 ADVICE = {
     "IDENTIFICATION HAS CHANGED": "sa clé d'hôte a changé : machine réinstallée, ou quelqu'un "
     "répond à sa place. Comparez sur sa console (ssh-keygen -lf "
@@ -61,83 +61,83 @@ ADVICE = {
 
 
 class UnreachableError(CitadelleError):
-    """Nothing is known of a machine, not even that it is down."""
+    """A machine cannot be reached, which does not prove that it is down."""
 
 
-_silent: dict[Machine, tuple[float, UnreachableError]] = {}
+_recent_failures: dict[Machine, tuple[float, UnreachableError]] = {}
 
 
 def forwarded(machine: Machine, target: str) -> Path:
-    """Return a local socket behind which what listens there answers: a path, or address:port."""
+    """Forward a local Unix socket to a target on the machine: a socket path, or address:port."""
     control = _connected(machine)
     local = control.with_name(f"{zlib.crc32(target.encode()):08x}")
     if not local.exists():
-        with _alone(control):
+        with _locked(control):
             if not local.exists():
-                # -F none: the forwardings of the operator's own config would come along.
-                way = f"-L{local}:{target}"
-                _ssh(machine, "-Fnone", f"-S{control}", "-Oforward", way, "--", machine.ssh)
+                # Without -F none, the forwardings in the operator's own config would be added too.
+                forwarding = f"-L{local}:{target}"
+                _ssh(machine, "-Fnone", f"-S{control}", "-Oforward", forwarding, "--", machine.ssh)
     return local
 
 
 def loopback(machine: Machine, address: str, port: int) -> str:
-    """Return an address of this machine's own, at whose port what listens there answers.
+    """Forward ``port`` of a loopback address to a remote address, and return the local address.
 
-    For libpq, which speaks no TLS by a socket without one.
+    This is for libpq, which does not use TLS over a Unix socket.
     """
     control = _connected(machine)
     number = zlib.crc32(f"{machine.ssh} {address}:{port}".encode())
-    # Any address of 127.0.0.0/8 will do, but for the one that everybody uses.
+    # Any address of 127.0.0.0/8 works, but 127.0.0.1 is avoided because other programs use it.
     local = IPv4Address(0x7F010000 | number & 0xFFFFFF)
-    way = f"-L{local}:{port}:{address}:{port}"
-    # Once more does no harm: OpenSSH knows what it forwards already.
-    _ssh(machine, "-Fnone", f"-S{control}", "-Oforward", way, "--", machine.ssh)
+    forwarding = f"-L{local}:{port}:{address}:{port}"
+    # Repeating the request is harmless: OpenSSH recognizes a forwarding that already exists.
+    _ssh(machine, "-Fnone", f"-S{control}", "-Oforward", forwarding, "--", machine.ssh)
     return str(local)
 
 
 def close(machine: Machine) -> None:
-    """End the connection, if there is one: the next has the rights that the account has then."""
+    """Close the shared connection, if any, so that the next gets the account's current groups."""
     if _listens(control := _control(machine)):
         _ssh(machine, "-Fnone", f"-S{control}", "-Oexit", "--", machine.ssh)
 
 
 def run(machine: Machine, command: str, *, stdin: bytes = b"", seconds: float = 60) -> str:
-    """Run a command line of POSIX's shell there, and return what it says; here if it is this one.
+    """Run a POSIX shell command on a machine, local or remote, and return its output.
 
     Raises:
-        UnreachableError: when the machine does not answer, or not in time.
-        CitadelleError: when the command fails, with the end of what it said.
+        UnreachableError: when the machine does not answer in time.
+        CitadelleError: when the command fails, with its error output.
     """
     argv = line(machine, command)
     try:
         done = subprocess.run(argv, input=stdin, capture_output=True, timeout=seconds, check=False)
     except subprocess.TimeoutExpired:
         raise UnreachableError(f"{machine.name} : pas de réponse en {seconds:.0f} s.") from None
-    said = (done.stderr or done.stdout).decode(errors="replace").strip()
+    output = (done.stderr or done.stdout).decode(errors="replace").strip()
     if done.returncode == LOST:
-        raise UnreachableError(f"{machine.name} : {_advice(machine, said)}")
+        raise UnreachableError(f"{machine.name} : {_advice(machine, output)}")
     if done.returncode:
-        raise CitadelleError(f"{machine.name} : {said or f'code {done.returncode}'}")
+        raise CitadelleError(f"{machine.name} : {output or f'code {done.returncode}'}")
     return done.stdout.decode(errors="replace")
 
 
 def line(machine: Machine, command: str, *, terminal: bool = False) -> list[str]:
-    """Return the arguments that run a command line of POSIX's shell there."""
+    """Return the arguments that run a POSIX shell command on a machine."""
     if not machine.ssh:
         return ["sh", "-c", command]
-    # The account's own shell may be another.
+    # The account's login shell may not be a POSIX shell.
     inside = f"sh -c {shlex.quote(command)}"
     options = [*_options(), *(("-tt", "-oLogLevel=ERROR") if terminal else ("-T",))]
     return [_client(), f"-S{_connected(machine)}", *options, "--", machine.ssh, inside]
 
 
 def _connected(machine: Machine) -> Path:
-    """Return the control socket of the machine's connection, opened if need be."""
+    """Return the control socket of the machine's connection, opening the connection if needed."""
     control = _control(machine)
     if not _listens(control):
-        with _alone(control):
+        with _locked(control):
             if not _listens(control):
-                # With what a connection that died had forwarded.
+                # This also removes the sockets that a dead connection had forwarded.
                 shutil.rmtree(control.parent, ignore_errors=True)
                 control.parent.mkdir()
                 _open(machine, control)
@@ -145,28 +145,28 @@ def _connected(machine: Machine) -> Path:
 
 
 def _open(machine: Machine, control: Path) -> None:
-    since, refused = _silent.get(machine, (0, None))
+    since, refused = _recent_failures.get(machine, (0, None))
     if refused and time.monotonic() - since < SILENT_SECONDS:
         raise refused
     try:
         _ssh(machine, "-MNf", f"-S{control}", *_options(), "--", machine.ssh)
     except UnreachableError as error:
-        _silent[machine] = time.monotonic(), error
+        _recent_failures[machine] = time.monotonic(), error
         raise
 
 
 def _control(machine: Machine) -> Path:
-    """Return the place of the control socket; what is forwarded lies beside it."""
+    """Return the path of the control socket. Forwarded sockets go in the same folder."""
     return _folder() / hashlib.sha256(machine.ssh.encode()).hexdigest()[:16] / "ssh"
 
 
-def _alone(control: Path) -> AbstractContextManager[None]:
-    """Let no other thread or program open the same at the same time."""
+def _locked(control: Path) -> AbstractContextManager[None]:
+    """Lock a connection, so that no other thread or process sets it up at the same time."""
     return lock.held(control.parent.with_suffix(".lock"), "connexion SSH", wait=True)
 
 
 def _ssh(machine: Machine, *argv: str) -> None:
-    """Run ``ssh``; what stays in the background keeps its standard error: a pipe would not end."""
+    """Run ``ssh`` with stderr in a file, since a background master would keep a pipe open."""
     with tempfile.TemporaryFile() as errors:
         try:
             code = subprocess.run(
@@ -186,11 +186,11 @@ def _ssh(machine: Machine, *argv: str) -> None:
             )
 
 
-def _advice(machine: Machine, said: str) -> str:
+def _advice(machine: Machine, output: str) -> str:
     for words, advice in ADVICE.items():
-        if words in said:
+        if words in output:
             return advice.format(ssh=machine.ssh)
-    last = said.strip().rpartition("\n")[2].strip()
+    last = output.strip().rpartition("\n")[2].strip()
     return f"ne répond pas ({last or 'pas à temps'}). Essayez « ssh {machine.ssh} »."
 
 
@@ -206,7 +206,7 @@ def _client() -> str:
 
 
 def _folder() -> Path:
-    """Return a folder for this account alone: its sockets make root of whoever opens them."""
+    """Return a folder private to this account, because its sockets give root on the servers."""
     folder = Path(tempfile.gettempdir()) / f"citadelle-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     found = folder.lstat()

@@ -1,7 +1,7 @@
-"""Commands whose output is too large, or too secret, to be kept or shown.
+"""Stream the input and output of commands whose data are too large or too secret to keep.
 
-``engine.execute`` keeps a whole output and quotes its end when the command fails; a log or an
-image may hold the very secret that is looked for.
+``engine.execute`` keeps the whole output and quotes its end when the command fails. That is unsafe
+for a log or an image, which may contain the very secret that is being searched for.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ BLOCK = 1 << 20
 def command(
     argv: Sequence[str], *, stdin: bytes | IO[bytes] | None = None, both: bool = False
 ) -> Iterator[IO[bytes]]:
-    """Run a command; yield its standard output as it comes, with the errors if ``both``.
+    """Run a command and yield its standard output as a stream, with stderr too if ``both``.
 
-    ``stdin`` is a file, or must fit in a pipe's buffer (64 KiB, pipe(7)): it is then written
-    before anything is read.
+    ``stdin`` is a file, or bytes that fit in a pipe's buffer (64 KiB, pipe(7)), because they are
+    written before anything is read.
 
     Raises:
-        CitadelleError: when the command fails; what it said is not repeated.
+        CitadelleError: when the command fails. The message does not quote its output.
     """
     source = subprocess.PIPE if isinstance(stdin, bytes) else stdin or subprocess.DEVNULL
     errors = subprocess.STDOUT if both else subprocess.DEVNULL
@@ -47,6 +47,6 @@ def command(
 
 
 def blocks(file: IO[bytes]) -> Iterator[bytes]:
-    """Yield what is left of a file."""
+    """Yield the rest of a file in blocks."""
     while block := file.read(BLOCK):
         yield block

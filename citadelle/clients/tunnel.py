@@ -1,6 +1,6 @@
-"""Local sockets that lead to what only a server can reach: its engine, the pods' networks.
+"""Open local sockets that lead to a server's container engine and to its pods' networks.
 
-Through `relay`; through sshd's own forwarding on a server that has no Python.
+Connections go through `relay`, or through sshd's port forwarding if the server has no Python.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from pathlib import Path
 from citadelle.clients import relay, ssh
 from citadelle.model.topology.machine import Machine
 
-# Where a Docker Engine listens, unless somebody has moved it.
+# This is the default socket of a Docker Engine.
 DOCKER = "/var/run/docker.sock"
 # A machine that has this unit (scripts/server) stays on Podman, whatever is installed later.
 PODMAN, PODMAN_UNIT = "/run/podman-citadelle.sock", "/etc/systemd/system/podman-citadelle.socket"
 PYTHONS = "python3.13 python3.12 python3.11 python3.9 python3"
 NO_PYTHON = 127
-# The program comes first on the standard input.
+# The relay's source code is sent first on standard input.
 START = f"""
 [ ! -e {PODMAN_UNIT} ] || echo {PODMAN}
 for python in {PYTHONS}; do
@@ -48,14 +48,14 @@ def engine(machine: Machine) -> str:
 
 
 def path(machine: Machine, target: str) -> Path:
-    """Return a Unix socket behind which what listens there answers: a path, or address:port."""
+    """Return a local Unix socket that leads to a remote target: a socket path, or address:port."""
     if _link(machine) is None:
         return ssh.forwarded(machine, target)
     return Path(_listener(machine, target, socket.AF_UNIX).getsockname())
 
 
 def libpq(machine: Machine, address: str, port: int) -> dict[str, str]:
-    """Return libpq's parameters for an address there; by a Unix socket it would speak no TLS."""
+    """Return libpq's parameters for a remote address, over TCP so that libpq uses TLS."""
     if machine.ssh and _link(machine) is None:
         address = ssh.loopback(machine, address, port)
     elif machine.ssh:
@@ -64,7 +64,7 @@ def libpq(machine: Machine, address: str, port: int) -> dict[str, str]:
 
 
 def close(machine: Machine) -> None:
-    """End the SSH connection: the next has the groups and the programs of that moment."""
+    """Close the SSH connection, so that the next one sees new groups and new programs."""
     ssh.close(machine)
     _links.pop(machine, None)
 
@@ -79,7 +79,7 @@ def _link(machine: Machine) -> relay.Link | None:
 def _start(machine: Machine) -> relay.Link | None:
     program, pipe = Path(relay.__file__).read_bytes(), subprocess.PIPE
     line = ssh.line(machine, START.format(len(program)))
-    # Out of reach of Ctrl-C: an interrupted command still undoes its work.
+    # A new session ignores Ctrl-C, so an interrupted command can still roll back its work.
     session = subprocess.Popen(
         line, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, start_new_session=True
     )
@@ -90,11 +90,11 @@ def _start(machine: Machine) -> relay.Link | None:
     with suppress(BrokenPipeError):
         session.stdin.write(program)
         session.stdin.flush()
-    # The account's own shell may say something first.
-    said = b""
-    while not (ready := said.endswith(relay.READY)) and (more := session.stdout.readline()):
-        said += more
-    _engines[machine] = PODMAN if PODMAN.encode() in said else DOCKER
+    # The account's login shell may print something first.
+    output = b""
+    while not (ready := output.endswith(relay.READY)) and (more := session.stdout.readline()):
+        output += more
+    _engines[machine] = PODMAN if PODMAN.encode() in output else DOCKER
     timer.cancel()
     if not ready:
         session.communicate()
@@ -138,7 +138,7 @@ def _forward(client: socket.socket, machine: Machine, target: str) -> None:
 
 @cache
 def _folder() -> str:
-    """Return one for this account alone: its sockets make root of whoever opens them."""
+    """Return a folder private to this account, because its sockets give root on the servers."""
     folder = tempfile.mkdtemp(prefix="citadelle-")
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return folder

@@ -1,4 +1,4 @@
-"""What lies in the cluster's volumes, read and changed from a short-lived container."""
+"""Read and change the files in the cluster's volumes from a one-off container."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from citadelle.clients import namespace
 from citadelle.clients.confined import Confined, Volume
 from citadelle.model.cluster import Cluster
 
-# A data directory of some Gio goes within seconds.
+# A data directory of a few GiB is deleted within seconds.
 SECONDS = 120
-# Podman gives a new volume its directory at a container's first start, Docker at its creation.
+# The directory may be absent: Podman creates it when a container first starts, Docker earlier.
 WIPE = 'if [ -d "/volume/$1" ]; then find "/volume/$1" -mindepth 1 -delete; fi'
-# Prints what a directory holds; an absent one holds nothing.
+# This lists a directory, and prints nothing if it is absent.
 CONTENT = 'if [ -d "/volume/$1" ]; then ls -A "/volume/$1"; fi'
 
 
 def wipe(cluster: Cluster, node: str, directory: str, uid: int) -> None:
-    """Delete all that a directory of a node's data volume holds, as its owner."""
+    """Empty a directory of a node's data volume, running as the directory's owner."""
     run(cluster, f"data-{node}", WIPE, directory, user=uid)
 
 
@@ -37,7 +37,7 @@ def run(
 ) -> str:
     """Run a shell script on one of the cluster's volumes, mounted at /volume.
 
-    Without an ``image``, the node must have containers: that of its network is used.
+    By default it uses the image of the node's pause container, which must then exist.
     """
     mount = Volume(f"{cluster.name}_{volume}", "/volume")
     image = image or namespace.image(cluster.topology, volume.partition("-")[2])

@@ -1,0 +1,1 @@
+"""Checks and preparation of the servers that host the cluster."""

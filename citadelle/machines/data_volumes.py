@@ -1,4 +1,4 @@
-"""The data of PostgreSQL nodes, on their volumes: what stands there, and its room."""
+"""Run scripts on the data volumes of PostgreSQL nodes, and check their version and free space."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from citadelle.model.topology.roles import UID, Role
 
 DATA = "/var/lib/citadelle"
 PGDATA = f"{DATA}/pgdata"
-# A replica that has nothing starts from the primary's copy.
+# This creates an empty data directory, which a replica then fills by cloning the primary.
 OWN = f"mkdir -p {PGDATA}; chown {UID[Role.PG]}:{UID[Role.PG]} {PGDATA}; chmod 750 {PGDATA}"
-# Nothing for a replica that still waits for its copy.
+# This prints nothing for a replica that has not been cloned yet.
 VERSION = f"if [ -e {PGDATA}/PG_VERSION ]; then cat {PGDATA}/PG_VERSION; fi"
 FREE = f"df --output=avail --block-size=1 {DATA} | tail -n 1"
-# To count or delete the files of terabytes.
+# Measuring or deleting terabytes of files can take this long.
 SECONDS = 24 * 3600
 
 
 def run(image: str, volume: str, script: str) -> str:
-    """Run a few lines of shell on data, as whoever may move them; nothing else is in reach."""
+    """Run a shell script as root, in a container that has access only to this data volume."""
     return Confined(image, user=0, rights=WRITE_ANY, mounts=[Volume(volume, DATA)]).run(
         "sh", "-euc", script, seconds=SECONDS
     )
 
 
 def within(cluster: Cluster, node: str, script: str) -> str:
-    """Run them on the data of a node."""
+    """Run a shell script on the data volume of a node."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
     return run(image, f"{cluster.name}_data-{node}", script)
 
 
 def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
-    """Give the volume of an earlier release the folder of docker/backup/keep-wal."""
+    """Create the folder of docker/backup/keep-wal on volumes made by an earlier release."""
     folder, owner = f"{DATA}/unarchived", UID[Role.PG]
     for node in nodes:
         try:
@@ -46,7 +46,7 @@ def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
 
 
 def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:
-    """Raise CitadelleError when a volume has no room for as many bytes more."""
+    """Raise CitadelleError if a volume has less than ``needed`` bytes free."""
     free = int(run(image, volume, FREE))
     if free < needed:
         raise CitadelleError(
@@ -55,7 +55,7 @@ def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:
 
 
 def refuse_other_major(cluster: Cluster) -> None:
-    """Raise CitadelleError when the data are of another major version than .env says."""
+    """Raise CitadelleError if the data's major version differs from the one in .env."""
     for node in preflight.with_data(cluster) & {*cluster.pg}:
         found = within(cluster, node, VERSION).strip()
         if found and found != cluster.settings.pg_major:

@@ -1,4 +1,4 @@
-"""Names of outside servers, asked of the DNS from the machines that will call them."""
+"""Resolve the names of external servers from the machines that will connect to them."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from citadelle.model.network import dns_names
 from citadelle.model.settings import Settings
 from citadelle.model.topology.machine import Machine
 
-# As docker/pod/resolver.py asks; getent's code 2 is « not found ».
+# This is the lookup that docker/pod/resolver.py makes. getent exits with 2 for "not found".
 LOOKUP = 'getent --service=dns ahostsv4 "$1" || [ $? = 2 ]'
 
 
 def check(cluster: Cluster) -> None:
-    """Raise CitadelleError for each new name that leads nowhere.
+    """Raise CitadelleError, listing each new name that resolves to no usable address.
 
-    One that was applied is not asked again: an outage of the DNS stops no other change, nor a
-    start. A machine without any image yet is left for the next call, after the build.
+    Names that are already applied are skipped, so that a DNS outage blocks neither a start nor
+    other changes. A machine that has no image yet is checked by the next call, after the build.
     """
     applied = compose.read_env(cluster.home.compose_env).get(compose.NAMES, "").split(",")
     wanted: dict[Machine, set[str]] = {}
@@ -44,10 +44,10 @@ def _problems(cluster: Cluster, machine: Machine, new: set[str]) -> Iterator[str
 
 
 def addresses(s: Settings, image: str, name: str) -> list[str]:
-    """Return those of a name, asked where the image is; CitadelleError when none may be called."""
-    asking = Confined(image, network="host", user=dns_names.RESOLVER_UID, dns=s.dns_servers)
-    said = asking.run("sh", "-c", LOOKUP, "lookup", f"{name}." if "." in name else name)
-    answer = sorted({line.split()[0] for line in said.splitlines()})
+    """Resolve a name on the image's machine. Raise CitadelleError if no address is allowed."""
+    resolver = Confined(image, network="host", user=dns_names.RESOLVER_UID, dns=s.dns_servers)
+    output = resolver.run("sh", "-c", LOOKUP, "lookup", f"{name}." if "." in name else name)
+    answer = sorted({line.split()[0] for line in output.splitlines()})
     if good := [one for one in answer if dns_names.is_allowed(s, one)]:
         return good
     if answer:

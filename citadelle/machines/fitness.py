@@ -1,4 +1,10 @@
-"""Whether the machines can carry the cluster; nothing is put on them for it."""
+"""Check that the machines can host the cluster and reach each other, without installing anything.
+
+Published ports take another path through the firewall than ordinary ones, so a temporary container
+publishes the ports of the flow table during the test. Nothing listens in it: a refused connection
+proves that it was reached. A firewall that rejects with a TCP reset therefore looks like an open
+port, whereas one that drops packets or reports the rejection does not.
+"""
 
 from __future__ import annotations
 
@@ -22,24 +28,26 @@ from citadelle.model.topology.machine import Machine
 
 @dataclass
 class Fitness:
-    """What is wrong with a machine; ``seen`` is None when it does not answer."""
+    """The problems found on one machine. ``seen`` is None if it does not answer."""
 
     problems: list[str]
     seen: Survey | None = None
-    # The ports that nodes will have, and nobody has: none once the cluster is there.
+    # These ports are needed by the nodes and still free. The set is empty after deployment.
     free: set[int] = field(default_factory=set)
-    # Those that another program has: the way to it says nothing of the way to a node.
+    # Another program uses these ports, so reaching them would prove nothing about a node.
     taken: set[int] = field(default_factory=set)
     mtu_tried: bool = True
 
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
-    """Look at every machine, then at the ways between those that answer."""
+    """Check every machine, then the network paths between those that answer."""
     listeners = entrances(cluster.topology)
     with steps.step("Chaque machine : SSH, moteur, horloge, place, ports"):
-        found = engine.each(cluster.topology.machines, lambda one: _judged(cluster, one, listeners))
+        found = engine.each(
+            cluster.topology.machines, lambda one: _check_machine(cluster, one, listeners)
+        )
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
-        closed = _closed(found, listeners)
+        closed = _test_flows(found, listeners)
         answering = [machine for machine, one in found.items() if one.seen]
         lost = engine.each(answering, lambda one: reach.oversized(one, answering))
     for machine, (problems, tried) in lost.items():
@@ -55,25 +63,25 @@ def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     return found
 
 
-def _closed(found: dict[Machine, Fitness], listeners: Iterable[Entrance]) -> list[Closed]:
-    """Try what can be tried: from machines that answer, to those whose engine works."""
+def _test_flows(found: dict[Machine, Fitness], listeners: Iterable[Entrance]) -> list[Closed]:
+    """Return the blocked flows from machines that answer to machines whose engine works."""
     free = {
         machine: one.free
         for machine, one in found.items()
         if (seen := one.seen) and seen.engine
         if not [*survey.blocking(seen), *hardening.broken(seen.facts)]
     }
-    ways = [
+    flows = [
         replace(
             listener, sources=tuple(source for source in listener.sources if found[source].seen)
         )
         for listener in listeners
         if listener.machine in free and listener.port not in found[listener.machine].taken
     ]
-    return reach.closed([way for way in ways if way.sources], free)
+    return reach.closed([flow for flow in flows if flow.sources], free)
 
 
-def _judged(cluster: Cluster, machine: Machine, listeners: list[Entrance]) -> Fitness:
+def _check_machine(cluster: Cluster, machine: Machine, listeners: list[Entrance]) -> Fitness:
     try:
         seen = survey.look(machine)
     except UnreachableError as error:
@@ -82,7 +90,7 @@ def _judged(cluster: Cluster, machine: Machine, listeners: list[Entrance]) -> Fi
     if seen.engine:
         fitness.problems += preflight.foreign_objects(cluster, machine)
         if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
-            return fitness  # what it needs, it has
+            return fitness  # the cluster is already deployed there
     wanted = {listener.port for listener in listeners if listener.machine == machine}
     fitness.problems += survey.room(seen, wanted)
     if machine.address in seen.facts.get("address", []):

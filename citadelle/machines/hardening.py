@@ -1,4 +1,4 @@
-"""The settings of a hardened server that keep pods from working, and the line that mends each."""
+"""Detect the hardening settings that break pods on a server, and say how to fix each one."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 
 Facts = Mapping[str, Sequence[str]]
 
-# Docker's, then those of the pods' filters.
+# These are the kernel modules of Docker, followed by those of the pods' packet filters.
 MODULES = (
     "overlay bridge veth nf_nat nft_compat nft_chain_nat xt_addrtype xt_conntrack xt_MASQUERADE "
     "xt_nat xt_tcpudp nft_connlimit nft_ct nft_limit nft_log nfnetlink_log nft_masq nft_nat "
     "nft_reject_inet"
 )
-# After survey.LOOK, which names the engine's $service.
-# sysctl.d(5): by file name, /etc first for one name; sysctl(8) then reads /etc/sysctl.conf.
+# This runs after FACTS_SCRIPT, which sets $service. It follows sysctl.d(5): files are sorted by
+# name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
 LOOK = rf"""
 folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
 {{ ls $folders 2>/dev/null | grep '\.conf$' | sort -u | while read -r name; do
@@ -39,7 +39,7 @@ done; fi
 
 
 def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
-    """Yield, in French, why no pod would work there."""
+    """Yield, in French, the hardening settings that would keep any pod from working."""
     if remaps:
         yield (
             "Docker décale les comptes, ce qui ferme aux nœuds les disques et le réseau de la "
@@ -51,7 +51,7 @@ def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
             "(RHEL) ou linux-modules-extra (Ubuntu)"
         )
     for line in facts.get("banned", ()):
-        yield f"{_place(line)} interdit un module nécessaire : ôtez cette ligne"
+        yield f"{_quoted(line)} interdit un module nécessaire : ôtez cette ligne"
     if "1" in facts.get("modules_disabled", ()) and facts.get("unloaded"):
         yield (
             f"kernel.modules_disabled = 1, et il manque {', '.join(facts['unloaded'])} : écrivez "
@@ -60,7 +60,7 @@ def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
 
 
 def broken(facts: Facts) -> Iterator[str]:
-    """Yield why the pods of a machine whose engine runs are cut from the others now."""
+    """Yield, in French, why a running engine's pods are now cut off from the other machines."""
     if "0" in facts.get("forwards", ()):
         yield "net.ipv4.ip_forward = 0 : « sudo sysctl net.ipv4.ip_forward=1 »"
     if "rules" in facts and facts.get("engine", [""])[0] == "Podman":
@@ -73,17 +73,17 @@ def broken(facts: Facts) -> Iterator[str]:
 
 
 def latent(facts: Facts) -> Iterator[str]:
-    """Yield what works now, and would not after a reboot or a hardening job."""
+    """Yield, in French, what works now but would break after a reboot or a hardening job."""
     for line in facts.get("sysctl", ())[-1:]:
         if line.rpartition("=")[2].strip() == "0":
             yield (
-                f"{_place(line)} coupe les pods à chaque « sysctl --system » : remplacez cette "
+                f"{_quoted(line)} coupe les pods à chaque « sysctl --system » : remplacez cette "
                 "ligne par « net.ipv4.ip_forward = 1 »"
             )
     if units := facts.get("unit"):
         yield f"arrêté, ou absent du démarrage : {', '.join(units)} (« invoke machines.prepare »)"
 
 
-def _place(found: str) -> str:
+def _quoted(found: str) -> str:
     file, number, text = found.split(":", 2)
     return f"{file}, ligne {number} (« {text.strip()} »)"

@@ -1,4 +1,4 @@
-"""The ports that must be open, as people and firewalls read them."""
+"""Format the ports that must be open as a table, CSV, nftables rules or firewalld commands."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ ANYBODY = "applications"
 COLUMNS = ("Machine", "Adresse", "Port TCP", "Depuis", "Pour", "Chiffrement")
 
 
-def _port(entrance: Entrance) -> str:
-    return f"VRRP (IP {entrance.port})" if entrance.vrrp else str(entrance.port)
+def _port(listener: Entrance) -> str:
+    return f"VRRP (IP {listener.port})" if listener.vrrp else str(listener.port)
 
 
-def grid(entrances: Iterable[Entrance]) -> Table:
+def grid(listeners: Iterable[Entrance]) -> Table:
     """Return the table that an operator reads."""
     columns = ("Machine", "Port TCP", "Depuis", "Pour", "Chiffrement")
     found = table("Ce qui entre, et d'où", *columns, numbers=("Port TCP",))
-    for e in entrances:
+    for e in listeners:
         sources = ", ".join(machine.name for machine in e.sources) or ANYBODY
         found.add_row(e.machine.name, _port(e), sources, e.target, e.encryption)
     return found
 
 
-def sheet(entrances: Iterable[Entrance]) -> str:
-    """Return CSV, one row a port and source, as a firewall has them.
+def sheet(listeners: Iterable[Entrance]) -> str:
+    """Return CSV with one row for each port and source, like firewall rules.
 
-    With semicolons: a spreadsheet of French settings expects them.
+    The delimiter is a semicolon, which a spreadsheet expects in a French locale.
     """
     rows = [
         (e.machine.name, e.machine.address, _port(e), source, e.target, e.encryption)
-        for e in entrances
+        for e in listeners
         for source in ([f"{m.name} ({m.address})" for m in e.sources] or [ANYBODY])
     ]
     text = io.StringIO()
@@ -44,14 +44,14 @@ def sheet(entrances: Iterable[Entrance]) -> str:
     return text.getvalue()
 
 
-def nftables(entrances: Sequence[Entrance]) -> str:
-    """Return the rules of one machine, for ``nft -f``; loaded again, they replace themselves.
+def nftables(listeners: Sequence[Entrance]) -> str:
+    """Return one machine's rules for ``nft -f``. Loading them again replaces them.
 
-    Before Docker turns published ports aside: the chains that hosts usually filter in, as those of
-    ufw and firewalld, never see them (priority -300, raw).
+    They run at priority -300 (raw), before Docker's DNAT, because the chains in which hosts usually
+    filter, such as those of ufw and firewalld, never see published ports.
     """
-    address = entrances[0].machine.address
-    guarded = [e for e in entrances if e.sources and not e.vrrp]
+    address = listeners[0].machine.address
+    guarded = [e for e in listeners if e.sources and not e.vrrp]
     lines = [
         f"ip daddr {address} tcp dport {e.port} "
         f"ip saddr {_set(source.address for source in e.sources)} accept"
@@ -59,36 +59,36 @@ def nftables(entrances: Sequence[Entrance]) -> str:
     ]
     lines.append(f"ip daddr {address} tcp dport {_set(str(e.port) for e in guarded)} drop")
     body = "\n".join(f"    {line}" for line in lines if guarded)
-    # VRRP is for the machine itself, and what one table accepts another may still drop.
+    # VRRP is addressed to the host, where another table may drop what this one accepts.
     own = "".join(
         "# À ajouter à votre chaîne input, si elle filtre : "
         f"ip protocol {e.port} ip saddr {_set(source.address for source in e.sources)} accept\n"
-        for e in entrances
+        for e in listeners
         if e.vrrp
     )
     return (
-        f"# {entrances[0].machine.name}\n{own}"
+        f"# {listeners[0].machine.name}\n{own}"
         "table inet citadelle_flux {}\ndelete table inet citadelle_flux\n"
         "table inet citadelle_flux {\n  chain entree {\n"
         f"    type filter hook prerouting priority -300; policy accept;\n{body}\n  }}\n}}\n"
     )
 
 
-def firewalld(entrances: Sequence[Entrance]) -> str:
-    """Return the same as commands of firewalld; its zones never see published ports either."""
+def firewalld(listeners: Sequence[Entrance]) -> str:
+    """Return one machine's rules as firewalld direct rules, since zones miss published ports."""
     start = "firewall-cmd --permanent --direct --add-rule ipv4 raw PREROUTING"
-    lines = [f"# {entrances[0].machine.name}"]
-    for e in entrances:
-        if e.vrrp:  # for the machine itself: its zone does see it
+    lines = [f"# {listeners[0].machine.name}"]
+    for e in listeners:
+        if e.vrrp:  # addressed to the host, so its zone does see it
             lines += [
                 "firewall-cmd --permanent --add-rich-rule='rule family=ipv4 "
                 f"source address={source.address} protocol value={e.port} accept'"
                 for source in e.sources
             ]
             continue
-        place = f"-d {e.machine.address} -p tcp --dport {e.port} -j"
-        lines += [f"{start} 0 -s {source.address} {place} ACCEPT" for source in e.sources]
-        lines += [f"{start} 1 {place} DROP"] if e.sources else []
+        destination = f"-d {e.machine.address} -p tcp --dport {e.port} -j"
+        lines += [f"{start} 0 -s {source.address} {destination} ACCEPT" for source in e.sources]
+        lines += [f"{start} 1 {destination} DROP"] if e.sources else []
     return "\n".join([*lines, "firewall-cmd --reload", ""])
 
 

@@ -1,4 +1,4 @@
-"""What must hold before anything is started: nothing is touched here."""
+"""Run the read-only checks that must pass before any container is started."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from citadelle.model.topology.inventory import NODE, refusal
 from citadelle.model.topology.machine import HERE, Machine
 from citadelle.model.topology.roles import UID, Role
 
-# As ss(8) names who listens.
+# This matches the name and the PID of a listening process in the output of ss(8).
 LISTENER = re.compile(r'\(\("([^"]+)",pid=(\d+)')
 
 
@@ -35,14 +35,14 @@ def check(cluster: Cluster) -> None:
     engine.require()
     machines = cluster.topology.machines
     problems = [
-        *_alone_elsewhere(cluster),
+        *_single_remote_machine(cluster),
         *_moved(cluster),
         *(one for machine in machines for one in foreign_objects(cluster, machine)),
         *_frozen(cluster),
         *(one for machine in machines for one in _unfit(cluster, machine)),
         *vip.refused(cluster),
         *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
-        # `invoke machines.check` looks at the ports and the room of other machines.
+        # With several machines, `invoke machines.check` checks the ports, memory and disk space.
         *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),
     ]
     if problems:
@@ -50,9 +50,9 @@ def check(cluster: Cluster) -> None:
 
 
 def refuse_strays(cluster: Cluster) -> None:
-    """Raise CitadelleError when a node has containers or data and is no longer described.
+    """Raise CitadelleError if a node has containers or data but is missing from machines.yml.
 
-    Compose would remove them, whatever leans on them; and etcd still counts a member that is gone.
+    Compose would remove them whatever depends on them, and etcd would still count a lost member.
     """
     if found := strays(cluster):
         raise CitadelleError(
@@ -63,7 +63,7 @@ def refuse_strays(cluster: Cluster) -> None:
 
 
 def strays(cluster: Cluster) -> list[str]:
-    """Return the nodes that have containers or data and are no longer described."""
+    """Return the nodes that have containers or data but are missing from machines.yml."""
     machines = cluster.topology.machines
     containers = engine.names("container", machines=machines, cluster=cluster.name)
     names = map(cluster.topology.short, containers)
@@ -72,16 +72,16 @@ def strays(cluster: Cluster) -> list[str]:
 
 
 def with_data(cluster: Cluster) -> set[str]:
-    """Return the nodes that have a volume for data."""
+    """Return the nodes that have a data volume."""
     start = f"{cluster.name}_data-"
     names = engine.names("volume", machines=cluster.topology.machines, cluster=cluster.name)
     return {name.removeprefix(start) for name in names if name.startswith(start)}
 
 
 def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
-    """Raise CitadelleError when members of etcd would start beside others that know them not.
+    """Raise CitadelleError if new etcd members would start beside ones that do not know them.
 
-    One by one, `join.add` has a quorum that serves take them in, unless there is a ``reason``.
+    `join.add` adds members one at a time to a healthy quorum. ``reason`` says why it cannot.
     """
     known = with_data(cluster)
     new = [node for node in cluster.etcd if node not in known]
@@ -94,11 +94,11 @@ def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
 
 
 def _has_run(cluster: Cluster, member: str) -> bool:
-    """Tell whether a member of etcd has data: an interrupted first `up` leaves empty volumes."""
+    """Tell whether an etcd member has data. An interrupted first `up` leaves empty volumes."""
     image = cluster.topology.there(images.name(cluster.topology, "pod"), member)
     try:
         return bool(volumes.content(cluster, member, "etcd", UID[Role.ETCD], image))
-    except CitadelleError:  # no image to look with: it may have
+    except CitadelleError:  # there is no image to check with, so assume that it has
         return True
 
 
@@ -109,8 +109,8 @@ def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
         yield from (f"{machine.name} : {one}." for one in survey.blocking(seen))
 
 
-def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:
-    """Refuse a single machine that is not this one: it would protect from nothing."""
+def _single_remote_machine(cluster: Cluster) -> Iterator[str]:
+    """Refuse a single-machine cluster that is driven over SSH, which would give no protection."""
     for machine in cluster.topology.machines:
         if machine.ssh and not cluster.topology.several:
             yield refusal(
@@ -121,7 +121,7 @@ def _alone_elsewhere(cluster: Cluster) -> Iterator[str]:
 
 
 def _moved(cluster: Cluster) -> Iterator[str]:
-    """Refuse a node whose data lie on another machine that answers: there would be two of it."""
+    """Refuse a node whose data are on another reachable machine, as it would then exist twice."""
     start = f"{cluster.name}_data-"
     for volume in owned(cluster, "volume") if cluster.topology.several else ():
         node, there = volume.removeprefix(start), engine.where(volume)
@@ -134,7 +134,7 @@ def _moved(cluster: Cluster) -> Iterator[str]:
 
 
 def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:
-    """Refuse volumes and containers of this name that another authority made, on a machine."""
+    """Refuse a machine's volumes, containers and networks of a same-named cluster of another CA."""
     ours = pki.fingerprint(cluster.home)
     for kind, french in (("volume", "volume"), ("container", "conteneur"), ("network", "réseau")):
         foreign = set(engine.names(kind, machines=[machine], cluster=cluster.name))
@@ -151,7 +151,7 @@ def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:
 
 
 def _frozen(cluster: Cluster) -> Iterator[str]:
-    """Refuse another value of what the data bear, as the last `up` remembers it."""
+    """Refuse a change, since the last `up`, to a setting that the existing data depend on."""
     before = compose.read_env(cluster.home.compose_env)
     if before.get("CLUSTER_NAME") != cluster.name or not owned(cluster, "volume"):
         return
@@ -163,7 +163,7 @@ def _frozen(cluster: Cluster) -> Iterator[str]:
                 "repartez de rien (« invoke destroy »). « invoke rotate --passwords » était en "
                 "cours ? Relancez-le."
             )
-    # Another workstation does not know: the data are looked at (machines/data_volumes.py).
+    # Another workstation has no such record, so machines/data_volumes.py also checks the data.
     known = before.get(MAJOR, cluster.settings.pg_major)
     if known != cluster.settings.pg_major:
         yield (
@@ -193,7 +193,7 @@ def _busy_ports(cluster: Cluster) -> Iterator[str]:
         if reason == errno.EADDRINUSE:
             yield (
                 f"Le port {bind}:{endpoint.port} ({endpoint.service}, {endpoint.node}) est "
-                f"déjà pris{_holder(endpoint.port)} : libérez-le ou changez-le dans .env."
+                f"déjà pris{_port_owner(endpoint.port)} : libérez-le ou changez-le dans .env."
             )
 
 
@@ -203,9 +203,9 @@ def _published(containers: list[str]) -> Iterator[tuple[str, int]]:
 
 
 def _unusable(host: str, port: int) -> int | None:
-    """Return why a port cannot be bound (errno), None when it can.
+    """Return the errno from binding a port, or None if it can be bound.
 
-    That this account may not (below 1024) says nothing: the engine binds it, not the operator.
+    A permission error (ports below 1024) means nothing, because the engine binds the port.
     """
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -216,16 +216,16 @@ def _unusable(host: str, port: int) -> int | None:
     return None
 
 
-def _holder(port: int) -> str:
-    """Return who listens on a port, as far as the operator's account may know."""
+def _port_owner(port: int) -> str:
+    """Describe the container or process that listens on a port, if this account can see it."""
     for container in engine.containers.everything():
         if container.running and any(one.number == str(port) for one in container.ports):
             return f" par le conteneur {container.name}"
     if shutil.which("ss"):
         line = ("ss", "--no-header", "--listening", "--tcp", "--processes", f"sport = :{port}")
-        # Only a help to the reader: an ss that fails names nobody.
-        said = subprocess.run(line, capture_output=True, text=True, check=False).stdout
-        if found := LISTENER.search(said):
+        # This only improves the message, so a failure of ss is ignored.
+        output = subprocess.run(line, capture_output=True, text=True, check=False).stdout
+        if found := LISTENER.search(output):
             return f" par {found[1]} (processus {found[2]})"
     return ""
 
@@ -245,5 +245,5 @@ def _busy_subnet(topology: Topology, machine: Machine) -> Iterator[str]:
 
 
 def _resources(home: Home) -> Iterator[str]:
-    if not engine.names("container", ca=pki.fingerprint(home)):  # else it has what it needs
+    if not engine.names("container", ca=pki.fingerprint(home)):  # skip a cluster that is deployed
         yield from survey.room(survey.look(HERE), ())

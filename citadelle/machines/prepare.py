@@ -1,4 +1,4 @@
-"""What a machine lacks to carry nodes, installed there by the script that installs it here."""
+"""Install what a server needs to host nodes, by running scripts/install_local_tools.sh on it."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ from citadelle.model.topology.machine import Machine
 
 SCRIPTS, SCRIPT = ROOT / "scripts", "install_local_tools.sh"
 NOTHING = "Rien à faire"
-# A slow mirror, and an engine that starts.
+# This allows for a slow mirror and for the engine to start.
 INSTALL_SECONDS = 1800
 
 
 def plans(machines: list[Machine]) -> dict[Machine, str]:
-    """Return what would be done on each machine that lacks something, as the script says it."""
+    """Return the script's dry-run output for each machine that lacks something."""
 
     def plan(machine: Machine) -> str:
-        with _sent(machine) as command:
+        with _uploaded(machine) as command:
             return ssh.run(machine, f"{command} --dry-run").strip()
 
     return {one: text for one, text in engine.each(machines, plan).items() if NOTHING not in text}
 
 
 def install(roots: Mapping[Machine, Sudo], steps: Steps) -> None:
-    """Do it, on all at once; CitadelleError when something is still missing afterwards."""
+    """Install on all machines in parallel. Raise CitadelleError if something is still missing."""
 
     def run(machine: Machine) -> None:
-        with _sent(machine) as command:
+        with _uploaded(machine) as command:
             roots[machine].run(f"{command} --yes", INSTALL_SECONDS)
         tunnel.close(machine)
 
@@ -44,13 +44,13 @@ def install(roots: Mapping[Machine, Sudo], steps: Steps) -> None:
 
 
 @contextmanager
-def _sent(machine: Machine) -> Iterator[str]:
-    """Copy the scripts to a private folder there, and yield the command that runs them."""
+def _uploaded(machine: Machine) -> Iterator[str]:
+    """Copy the scripts to a private folder on a machine, and yield the command that runs them."""
     lines = ["set -e", "folder=$(mktemp -d)", 'cd "$folder"', "mkdir -p scripts/server"]
     for path in (SCRIPTS / SCRIPT, *SCRIPTS.glob("server/*")):
         lines.append(f"printf %s {shlex.quote(path.read_text('utf-8'))} > {path.relative_to(ROOT)}")
-    said = ssh.run(machine, "sh", stdin="\n".join([*lines, "pwd"]).encode())
-    folder = shlex.quote(said.splitlines()[-1])
+    output = ssh.run(machine, "sh", stdin="\n".join([*lines, "pwd"]).encode())
+    folder = shlex.quote(output.splitlines()[-1])
     try:
         yield f"bash {folder}/scripts/{SCRIPT} --server {machine.engine and '--'}{machine.engine}"
     finally:

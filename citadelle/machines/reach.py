@@ -1,9 +1,7 @@
-"""Whether each machine reaches the others on the ports of the flow table, before anything listens.
+"""Test whether the machines reach each other on the ports of the flow table, before deployment.
 
-A published port does not pass by the firewall that a program's own port passes by: a container
-publishes them, for as long as they are tried. Nobody listens in it: that its kernel refuses the
-connection shows that it was reached. A firewall on the way that refuses as a kernel does (a reset)
-is taken for an open port; one that drops, or says that it refuses, is not.
+Published ports take another path through the firewall than ordinary ones, so a temporary container
+publishes them. Nothing listens in it: a refused connection proves that it was reached.
 """
 
 from __future__ import annotations
@@ -19,13 +17,13 @@ from citadelle.model.network.firewall import Entrance
 from citadelle.model.topology.machine import LocatedName, Machine
 
 IMAGE = "citadelle-ports"
-# It holds only links into /usr, which is the machine's own: nothing to fetch, nothing to send.
+# The image has only symlinks into the host's /usr, so nothing is downloaded or transferred.
 LINKS = ("bin", "lib", "lib64")
-# Longer than all attempts, so that it ends even if nobody is left to end it.
+# The container outlives all the attempts, and exits by itself if nothing removes it.
 LIFE_SECONDS = 60
-# One lost packet is sent again after one second.
+# A lost packet is retransmitted after one second.
 TRY_SECONDS = 3
-# Reads « address port » lines, and repeats those that nobody answered for. (/dev/tcp is bash's.)
+# This reads "address port" lines and prints those that got no answer. /dev/tcp needs bash.
 TRY = f"""
 export LC_ALL=C
 while read -r address port; do
@@ -34,8 +32,8 @@ while read -r address port; do
 done
 wait
 """
-# Repeats the addresses that answer a small ping and lose, without a word, the largest packet that
-# a pod sends there; with its size. Those that answer no ping come alone.
+# This prints "address size" for each address that answers a small ping but silently drops the
+# largest packet that a pod would send. An address that answers no ping is printed alone.
 MTU = r"""
 export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin
 while read -r address; do
@@ -47,45 +45,45 @@ while read -r address; do
 done 2>/dev/null
 wait
 """
-# Who does not get in, and where.
+# A blocked flow is a source machine and the listener that it cannot reach.
 Closed = tuple[Machine, Entrance]
 
 
-def closed(entrances: Sequence[Entrance], free: Mapping[Machine, set[int]]) -> list[Closed]:
-    """Return the ways that are closed, tried all at once; nobody has the ``free`` ports yet."""
-    sources = dict.fromkeys(source for entrance in entrances for source in entrance.sources)
-    used = {(entrance.machine, entrance.port) for entrance in entrances}
+def closed(listeners: Sequence[Entrance], free: Mapping[Machine, set[int]]) -> list[Closed]:
+    """Test all flows in parallel and return the blocked ones. ``free`` ports have no owner yet."""
+    sources = dict.fromkeys(source for listener in listeners for source in listener.sources)
+    used = {(listener.machine, listener.port) for listener in listeners}
     with ExitStack() as stack:
         for machine, ports in free.items():
             if own := [port for port in ports if (machine, port) in used]:
                 stack.enter_context(_published(machine, own))
-        tried = engine.each(sources, lambda source: _try(source, entrances))
-    return [(source, entrance) for source, found in tried.items() for entrance in found]
+        tried = engine.each(sources, lambda source: _unreachable(source, listeners))
+    return [(source, listener) for source, found in tried.items() for listener in found]
 
 
 def oversized(source: Machine, others: Iterable[Machine]) -> tuple[list[str], bool]:
-    """Return, in French, where its full-size packets are lost; and whether all could be tried."""
+    """Return, in French, where full-size packets are lost, and whether every path was tested."""
     names = {one.address: one.name for one in others if one.address and one != source}
-    said = ssh.run(source, MTU, stdin="".join(f"{one}\n" for one in names).encode()).splitlines()
+    output = ssh.run(source, MTU, stdin="".join(f"{one}\n" for one in names).encode()).splitlines()
     lost = [
         f"ses paquets de {size} octets se perdent vers {names[address]} : donnez aux cartes des "
         f"deux machines la MTU du lien (« tracepath {address} »)"
-        for address, _, size in sorted(line.partition(" ") for line in said)
+        for address, _, size in sorted(line.partition(" ") for line in output)
         if address in names and size
     ]
-    return lost, names.keys().isdisjoint(said)
+    return lost, names.keys().isdisjoint(output)
 
 
-def _try(source: Machine, entrances: Sequence[Entrance]) -> list[Entrance]:
-    """Return the entrances that a machine cannot reach, of those that it will use."""
-    wanted = {f"{e.machine.address} {e.port}": e for e in entrances if source in e.sources}
-    said = ssh.run(source, TRY, stdin="\n".join([*wanted, ""]).encode())
-    return [wanted[line] for line in said.splitlines() if line in wanted]
+def _unreachable(source: Machine, listeners: Sequence[Entrance]) -> list[Entrance]:
+    """Return the listeners that a machine needs and cannot reach."""
+    wanted = {f"{e.machine.address} {e.port}": e for e in listeners if source in e.sources}
+    output = ssh.run(source, TRY, stdin="\n".join([*wanted, ""]).encode())
+    return [wanted[line] for line in output.splitlines() if line in wanted]
 
 
 @contextmanager
 def _published(machine: Machine, ports: Iterable[int]) -> Iterator[None]:
-    """Have a container publish ports of a machine, and do nothing."""
+    """Publish ports on a machine from an idle container."""
     image = LocatedName(IMAGE, machine)
     published = [f"{machine.address}:{port}:{port}" for port in ports]
     idle = Confined(
@@ -103,7 +101,7 @@ def _published(machine: Machine, ports: Iterable[int]) -> Iterator[None]:
 
 
 def _links() -> bytes:
-    """Return an image's only layer."""
+    """Return the single layer of the probe image, as a tar archive."""
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for name in LINKS:

@@ -1,4 +1,4 @@
-"""Two folders are two clusters: the installed command keeps each away from the other's."""
+"""Keep the clusters of different folders apart, with distinct names, subnets and ports."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from citadelle.model.env import env_file
 from citadelle.model.settings import KINDS
 from citadelle.model.topology.machine import Machine
 
-# Clusters made for tests take theirs from 10.208.0.0/16 (lab/sandbox.py).
+# Test clusters take their subnets from 10.208.0.0/16 instead (lab/sandbox.py).
 SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))
-# Added to every published port, which keeps its last digits and stays below the ephemeral 32768.
+# One offset is added to every published port. It keeps the last digits, and stays below 32768.
 SHIFTS = range(10000, 23000, 100)
-# Of the folder's name, in the cluster's.
+# The cluster's name keeps at most this many characters of the folder's name.
 LETTERS = 12
 
 
 def identity(home: Home) -> dict[str, str]:
-    """Return the name, and beside another cluster the subnet and ports, of a new ``.env``.
+    """Return the name for a new ``.env``, and a subnet and ports if the defaults may clash.
 
-    They are drawn among those that are free: a cluster that is stopped shows neither of its own.
+    They are drawn at random among the free ones, because those of a stopped cluster look free.
     """
     defaults = env.defaults()
     values = {"CLUSTER_NAME": _name(home.path)}
@@ -45,7 +45,7 @@ def identity(home: Home) -> dict[str, str]:
     }
     every = [port for some in ports.values() for port in some]
     usual, neighbours, taken = IPv4Network(defaults["SUBNET"]), False, []
-    with suppress(CitadelleError):  # no engine yet: no other cluster either
+    with suppress(CitadelleError):  # without an engine, there is no other cluster
         neighbours, taken = bool(engine.names("volume", cluster=None)), taken_subnets()
     free = [one for one in SUBNETS if not any(map(one.overlaps, taken))]
     if (neighbours or usual not in free) and (others := [one for one in free if one != usual]):
@@ -58,14 +58,14 @@ def identity(home: Home) -> dict[str, str]:
 
 
 def _name(folder: Path) -> str:
-    """Return the folder's name as a cluster's, and four drawn digits: /a/prod is not /b/prod."""
+    """Return a cluster name from the folder's, with a random suffix: /a/prod is not /b/prod."""
     letters = unicodedata.normalize("NFKD", folder.name).encode("ascii", "ignore").decode().lower()
     stem = re.sub("[^a-z0-9]+", "-", letters).lstrip("-0123456789")[:LETTERS].rstrip("-")
     return f"{stem or 'citadelle'}-{secrets.token_hex(2)}"
 
 
 def port_is_free(port: int) -> bool:
-    """Tell whether nobody has a port, on any address."""
+    """Tell whether a port is free on every address."""
     with socket.socket() as probe:
         try:
             probe.bind(("", port))
@@ -81,15 +81,15 @@ def taken_subnets() -> list[IPv4Network]:
 
 
 def refuse_copy(cluster: Cluster) -> None:
-    """Raise CitadelleError in a copy of a folder that still describes the same cluster.
+    """Raise CitadelleError if this folder is a copy of one that still manages the same cluster.
 
-    It has the same authority: nothing in the engine tells the two apart.
+    Both folders have the same CA, so nothing in the engine tells them apart.
     """
     home = cluster.home
     first = Path(os.fsdecode(home.location.read_bytes())) if home.location.is_file() else None
     if first == home.path:
         return
-    # Under another name too: Compose would go by the copied compose.env until the next `up`.
+    # Check the old name too, because Compose uses the copied compose.env until the next `up`.
     names = {cluster.name, compose.read_env(home.compose_env).get("CLUSTER_NAME", cluster.name)}
     if first and _describes(Home(first), names) and not first.samefile(home.path):
         raise CitadelleError(
@@ -97,25 +97,25 @@ def refuse_copy(cluster: Cluster) -> None:
             "touché. Pour un autre cluster : « invoke certs up » dans un dossier vide. Pour "
             f"administrer celui-là d'ici : supprimez {home.location}."
         )
-    with suppress(OSError):  # a full disk must not keep anybody from looking at the cluster
+    with suppress(OSError):  # a full disk must not prevent inspecting the cluster
         files.replace(home.location, os.fsencode(home.path))
 
 
 def _describes(other: Home, names: set[str]) -> bool:
     try:
         return env_file.read(other.env_file).values.get("CLUSTER_NAME") in names
-    except (CitadelleError, OSError):  # moved away, or there and another account's
+    except (CitadelleError, OSError):  # the folder was moved, or belongs to another account
         return os.path.lexists(other.env_file)
 
 
 def refuse_namesake(cluster: Cluster) -> None:
-    """Raise CitadelleError when the name is that of another authority's cluster.
+    """Raise CitadelleError if a cluster of the same name exists with another CA.
 
-    Containers are addressed by name: with a copied ``.env``, `restart` would restart the other's.
+    Containers are addressed by name, so with a copied ``.env`` `restart` would hit that cluster.
     """
     home, topology = cluster.home, cluster.topology
     if topology.several and compose.read_env(home.compose_env).get("CLUSTER_NAME") == cluster.name:
-        return  # started from here; a dead machine would be waited for before every command
+        return  # deployed from here; checking would make every command wait for a dead machine
     found = engine.each(topology.machines, lambda one: _authorities(cluster.name, one))
     others = set().union(*found.values())
     with suppress(CitadelleError):  # no certificates here yet
@@ -132,6 +132,6 @@ def refuse_namesake(cluster: Cluster) -> None:
 def _authorities(name: str, machine: Machine) -> set[str]:
     try:
         found = engine.volumes.find(machine, cluster=name)
-    except CitadelleError:  # what needs this engine will say so
+    except CitadelleError:  # a command that needs this engine will report the error
         return set()
     return {ca for one in found if (ca := one.labels.get("ca"))}

@@ -1,4 +1,4 @@
-"""What a machine is like before anything is put on it: asked for at once, then judged."""
+"""Collect a machine's facts, and report problems with its engine, clock, capacity and hardening."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from citadelle.clients import engine, ssh, tunnel
 from citadelle.machines import hardening
 from citadelle.model.topology.machine import Machine
 
-# Beyond, logs of two machines no longer tell what came first, and a new certificate may be refused.
+# With more skew, two machines' logs cannot be ordered, and a new certificate may be rejected.
 CLOCK_SECONDS = 0.5
-# The cluster at rest takes about 1 GiB (see `invoke bench`); half as much again to work.
+# The idle cluster uses about 1 GiB (see `invoke bench`), and needs half as much again to work.
 MEMORY_BYTES = 1_500 * 2**20
-# Images, wheels, the three copies of an empty database and their WAL.
+# This covers the images, the wheels, and three copies of an empty database with their WAL.
 DISK_BYTES = 4 * 2**30
-# With what any distribution has; one fact a line, several for addresses and ports.
+# This uses only standard tools, and prints one name=value line per fact, address or port.
 LOOK = rf"""
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
 export PATH LC_ALL
@@ -51,7 +51,7 @@ if [ -S $socket ] && [ ! -w $socket ]; then echo "closed=$(id -un)"; fi
 
 @dataclass(frozen=True)
 class Survey:
-    """What a machine says of itself; ``ahead`` is how far its clock is at least, in seconds."""
+    """The facts of a machine. ``ahead`` is a lower bound of its clock's offset, in seconds."""
 
     machine: Machine
     facts: dict[str, list[str]]
@@ -59,7 +59,7 @@ class Survey:
     engine: engine.system.Info | None
 
     def number(self, fact: str) -> int:
-        """Return a fact that is one number; 0 when the machine did not say."""
+        """Return a numeric fact, or 0 if the machine did not report it."""
         return int(next(iter(self.facts.get(fact, [])), 0))
 
     @property
@@ -69,7 +69,7 @@ class Survey:
 
 
 def facts_of(machine: Machine) -> dict[str, list[str]]:
-    """Return what a machine's own programs say of it."""
+    """Run the fact-gathering scripts on a machine and return their values by name."""
     facts: dict[str, list[str]] = {}
     for line in ssh.run(machine, LOOK + hardening.LOOK).splitlines():
         name, _, value = line.partition("=")
@@ -78,25 +78,25 @@ def facts_of(machine: Machine) -> dict[str, list[str]]:
 
 
 def look(machine: Machine) -> Survey:
-    """Ask a machine; UnreachableError when it does not answer."""
+    """Collect a machine's facts, clock offset and engine features, or raise UnreachableError."""
     facts = facts_of(machine)
     found = Survey(machine, facts, _ahead(machine), _engine(machine))
     if "closed" in facts:
-        # An account has the groups that it had when it logged in.
+        # Reconnect next time, because a session keeps the groups that it had at login.
         tunnel.close(machine)
     return found
 
 
 def _ahead(machine: Machine) -> float:
-    """Return how far a clock is ahead of ours (behind: negative), whatever the answer took."""
+    """Return how far a machine's clock is ahead of ours (negative: behind), excluding latency."""
     before = time.time()
-    # The last word: the account's own shell may have said something first.
+    # Take the last word, because the account's login shell may print something first.
     theirs = float(ssh.run(machine, "date +%s.%N").split()[-1])
     return max(theirs - time.time(), 0) + min(theirs - before, 0)
 
 
 def _engine(machine: Machine) -> engine.system.Info | None:
-    """Return what the engine says of itself; nothing when it says nothing."""
+    """Return the engine's features, or None if it does not answer."""
     try:
         return engine.system.info(machine)
     except CitadelleError:
@@ -104,16 +104,16 @@ def _engine(machine: Machine) -> engine.system.Info | None:
 
 
 def blocking(survey: Survey) -> Iterator[str]:
-    """Say why no pod may be put on a machine."""
+    """Yield, in French, why no pod may be deployed on a machine."""
     if survey.engine:
         yield from engine.system.refusals(survey.engine, survey.machine)
     yield from hardening.blocking(survey.facts, remaps=bool(survey.engine and survey.engine.remaps))
 
 
 def problems(survey: Survey) -> Iterator[str]:
-    """Say what is wrong with a machine whatever runs there, and what to do about it."""
+    """Yield, in French, a machine's problems and their fixes, whatever is deployed on it."""
     yield from _clock(survey.ahead)
-    yield from _engine_problems(survey) if survey.engine else [_silent(survey.facts)]
+    yield from _engine_problems(survey) if survey.engine else [_why_no_engine(survey.facts)]
     yield from blocking(survey)
     address = survey.machine.address
     if address and address not in survey.facts.get("address", []):
@@ -136,8 +136,8 @@ def _engine_problems(survey: Survey) -> Iterator[str]:
     yield from hardening.latent(survey.facts)
 
 
-def _silent(facts: dict[str, list[str]]) -> str:
-    """Say why an engine does not answer."""
+def _why_no_engine(facts: dict[str, list[str]]) -> str:
+    """Explain, in French, why an engine does not answer."""
     name = facts.get("engine", ["Docker"])[0]
     if account := facts.get("closed"):
         return (
@@ -152,7 +152,7 @@ def _silent(facts: dict[str, list[str]]) -> str:
 
 
 def room(survey: Survey, wanted: Iterable[int]) -> Iterator[str]:
-    """Say what is missing for a first start: memory, disk, ports that nobody has."""
+    """Yield, in French, what a first start lacks: memory, disk space or free ports."""
     for fact, needed, what in (
         ("memory", MEMORY_BYTES, "mémoire"),
         ("disk", DISK_BYTES, f"disque de {survey.facts.get('storage', ['/var/lib/docker'])[0]}"),

@@ -1,4 +1,4 @@
-"""The virtual address on the machines: whether it may be taken, and who holds it."""
+"""Check that the virtual IP address is available, and find the machines that hold it."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from citadelle.model.topology.machine import Machine
 
 PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C; export PATH LC_ALL\n"
 ADDRESSES = PATH + "ip -o -4 address"
-# Any account may send a datagram (to the discard port), for which the kernel asks by ARP: a host
-# answers that whatever its firewall. An old entry takes 8 s to fail. (/dev/udp is bash's.)
+# Any account may send a datagram to the discard port. That triggers an ARP request, which a host
+# answers whatever its firewall. A stale entry takes 8 s to fail. /dev/udp needs bash.
 NEIGHBOUR = """
 for _ in $(seq 30); do
   bash -c 'echo > /dev/udp/{address}/9' 2>/dev/null
@@ -31,7 +31,7 @@ echo "$said"
 
 
 def refused(cluster: Cluster) -> Iterator[str]:
-    """Yield, in French, why the machines cannot take the address; none of them is changed."""
+    """Yield, in French, why the machines cannot take the virtual address. Nothing is changed."""
     topology, wanted = cluster.topology, cluster.settings.virtual_address
     if wanted is None:
         return
@@ -63,20 +63,20 @@ def _addresses(machine: Machine) -> list[IPv4Interface]:
 
 
 def _in_service(cluster: Cluster) -> bool:
-    """Tell whether a keepalived of this cluster runs for the address: who answers is ours then."""
+    """Tell whether this cluster's keepalived already runs for the address, which is then ours."""
     names = owned(cluster, "container", address=cluster.topology.vip)
     return any(one.running for one in engine.containers.find(*names))
 
 
 def neighbour(machine: Machine, address: str) -> str | None:
-    """Return the hardware address of who answers for an address on a machine's network."""
-    said = ssh.run(machine, PATH + NEIGHBOUR.format(address=address))
-    card = said.partition(" lladdr ")[2].split()
+    """Return the MAC address of the host that answers for an address on a machine's network."""
+    output = ssh.run(machine, PATH + NEIGHBOUR.format(address=address))
+    card = output.partition(" lladdr ")[2].split()
     return card[0] if card and "FAILED" not in card else None
 
 
 def holders(topology: Topology, states: Mapping[str, str]) -> list[str]:
-    """Return the machines whose kernel has the address, of those whose keepalived runs."""
+    """Return the machines that hold the virtual address, among those where keepalived runs."""
     found = []
     for node in topology.vip_nodes:
         if states[name := vip.container(node)] in RUNNING:
@@ -87,12 +87,12 @@ def holders(topology: Topology, states: Mapping[str, str]) -> list[str]:
 
 
 def held(topology: Topology) -> tuple[str, ...]:
-    """Return the command that prints the address where it is, and nothing elsewhere."""
+    """Return a command that prints the virtual address only on a machine that holds it."""
     return ("ip", "-o", "-4", "address", "show", "to", f"{topology.vip}/32")
 
 
 def problem(topology: Topology, machines: list[str]) -> str | None:
-    """Return, in French, what is wrong when these machines hold the address."""
+    """Return the problem, in French, unless exactly one machine holds the virtual address."""
     if not topology.vip or len(machines) == 1:
         return None
     if machines:

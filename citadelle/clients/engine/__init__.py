@@ -1,8 +1,8 @@
-"""The container engines of the cluster's machines: Docker, or Podman by its Docker-compatible API.
+"""Drive the machines' container engines: Docker, or Podman through its Docker-compatible API.
 
-Nobody asks for a machine: a name knows its own (``Located``), and a call goes to the engine that
-has what it names. A plain string is for this machine's. `api`, `cli` and `podman` are for
-`clients` alone (pyproject.toml, banned-api); one-off containers are `clients.confined`.
+A ``LocatedName`` carries its machine, so each call goes to the engine that has the named object. A
+plain string refers to the local engine. `api`, `cli` and `podman` are private to `clients`
+(pyproject.toml, banned-api). One-off containers are in `clients.oneoff`.
 """
 
 from citadelle.clients.engine import compose, containers, images, networks, system, volumes

@@ -1,4 +1,4 @@
-"""The Engine API, for what is asked often: a request costs no process."""
+"""Call the Engine API directly, so that frequent requests do not each start a process."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from citadelle.clients.engine import cli, hosts
 from citadelle.model.topology.machine import Machine
 
 Json = dict[str, Any]
-# It only reads: an engine that takes longer is stuck.
+# Calls are mostly reads, so an engine that takes longer than this is stuck.
 SECONDS = 60.0
-# Podman's own API, on the same socket.
+# Podman's native API is served on the same socket.
 LIBPOD = "/v5.0.0/libpod"
 
 
@@ -28,12 +28,12 @@ class MissingError(CitadelleError):
 
 @contextmanager
 def connection(machine: Machine, seconds: float) -> Iterator[socket.socket]:
-    """Yield a connection to an engine; whatever goes wrong with it is a CitadelleError."""
+    """Yield a connection to an engine, and turn any connection error into a CitadelleError."""
     try:
         with _connected(machine, seconds) as link:
             yield link
     except (OSError, http.client.HTTPException) as error:
-        cli.client()  # that nothing is installed says more
+        cli.client()  # raises a clearer error if Docker is not installed
         why = f"rien en {seconds:.0f} s" if isinstance(error, TimeoutError) else error
         advice = "invoke machines.check" if machine.ssh else "./bootstrap"
         raise CitadelleError(
@@ -49,7 +49,7 @@ def _connected(machine: Machine, seconds: float) -> Iterator[socket.socket]:
             link.connect(path)
             yield link
         return
-    # A context, or a DOCKER_HOST by TCP or SSH.
+    # Only the Docker client can reach a context, or a DOCKER_HOST over TCP or SSH.
     line, (link, other) = cli.command("system", "dial-stdio", on=machine), socket.socketpair()
     with other:
         relay = subprocess.Popen(
@@ -67,7 +67,7 @@ def _connected(machine: Machine, seconds: float) -> Iterator[socket.socket]:
 def send(
     link: socket.socket, path: str, body: Json | None = None, **headers: str
 ) -> Iterator[http.client.HTTPResponse]:
-    """Send a GET, or a POST with a body; yield the response unless it is a refusal."""
+    """Send a GET, or a POST if there is a body. Yield the response, or raise on an error status."""
     client = http.client.HTTPConnection("engine")
     client.sock = link
     method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
@@ -77,21 +77,21 @@ def send(
         if response.status < http.client.MULTIPLE_CHOICES:
             yield response
             return
-        said = response.read().decode(errors="replace").strip()
+        message = response.read().decode(errors="replace").strip()
     with suppress(ValueError, KeyError, TypeError):
-        said = json.loads(said)["message"]
+        message = json.loads(message)["message"]
     kind = MissingError if response.status == http.client.NOT_FOUND else CitadelleError
-    raise kind(f"Le moteur de conteneurs répond : {said}")
+    raise kind(f"Le moteur de conteneurs répond : {message}")
 
 
 def call(machine: Machine, path: str, body: Json | None = None, seconds: float = SECONDS) -> Any:  # noqa: ANN401  # JSON
-    """Return what an engine answers."""
+    """Send one request to an engine and return its decoded JSON response."""
     with connection(machine, seconds) as link, send(link, path, body) as response:
         return json.load(response)
 
 
 def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
-    """Return the JSON of objects, in order; ``missing_ok``, empty for one that is gone."""
+    """Return the JSON of objects, in order. With ``missing_ok``, a missing object gives {}."""
 
     def one(name: str) -> Json:
         path = f"/{kind}s/{quote(name, safe='/:@')}{'/json' * (kind in ('container', 'image'))}"
@@ -110,7 +110,7 @@ def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
 def listed(
     kind: str, machine: Machine, labels: Mapping[str, str | None], **filters: Sequence[str]
 ) -> list[Json]:
-    """Return the summaries of the objects that carry all of our labels (None: with any value)."""
+    """List the objects that carry all of these Citadelle labels. None matches any value."""
     wanted = {cli.LABEL + key: value for key, value in labels.items()}
     filters["label"] = [key if value is None else f"{key}={value}" for key, value in wanted.items()]
     query = urlencode(
@@ -120,10 +120,10 @@ def listed(
         kind, f"/{kind}s?"
     )
     if kind == "container" and hosts.is_podman(machine):
-        path = LIBPOD + path  # the compatible list inspects each, and fails on one that goes
+        path = LIBPOD + path  # the compatible list fails if a container is removed meanwhile
     rows = call(machine, path + query)
 
-    # Again here: for volumes, Podman takes any one of the labels for enough.
+    # Filter again, because Podman returns the volumes that match any one of the labels.
     def matches(own: Mapping[str, str]) -> bool:
         return all(key in own and value in (None, own[key]) for key, value in wanted.items())
 
@@ -132,6 +132,6 @@ def listed(
 
 
 def own_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
-    """Return ours among an object's labels, without their prefix."""
+    """Return the Citadelle labels among an object's labels, without their prefix."""
     ours = ((key, value) for key, value in (labels or {}).items() if key.startswith(cli.LABEL))
     return {key.removeprefix(cli.LABEL): value for key, value in ours}

@@ -1,4 +1,4 @@
-"""The ``docker`` command, sent to the engine that has what it names."""
+"""Run the ``docker`` command against the engine that has the objects named in its arguments."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
 from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
-# What a failed command said, at most; the rest is in the component's own log.
+# An error quotes at most this many lines of output. The rest is in the component's log.
 ERROR_LINES = 8
-# An image that is built or loaded is the longest; who cannot wait says so.
+# This default allows for building or loading an image. Callers in a hurry pass a shorter one.
 PATIENCE_SECONDS = 600.0
-# Compose ends what it has begun within a second; a busy machine takes longer.
+# After SIGTERM, Compose finishes within a second, or longer on a busy machine.
 ENDING_SECONDS = 20.0
-# As Docker, then Podman, report a volume whose directory is not there.
+# This matches Docker's error, then Podman's, for a volume whose directory is missing.
 UNMOUNTED = re.compile(
     r"failed to mount local volume: mount (.+?):/.*no such file or directory"
     r"|mounting volume .* special device (.+) does not exist"
@@ -28,12 +28,12 @@ LABEL = "fr.citadelle."
 
 
 def command(*argv: str, on: Machine | None = None) -> list[str]:
-    """Return a command line of ``docker`` for the engine that has what it names.
+    """Return a ``docker`` command line for the engine that has the objects that it names.
 
-    ``on`` is for one that has nothing to name, as ``load``.
+    ``on`` selects the machine for a command that names no object, such as ``load``.
 
     Raises:
-        CitadelleError: when what it names is on several machines: only ``docker`` shares it out.
+        CitadelleError: when the objects are on several machines, which only `docker` handles.
     """
     machines = [on] if on else _machines(argv)
     if len(machines) > 1:
@@ -63,12 +63,12 @@ def options(**values: str | int | Sequence[str] | Mapping[str, str] | None) -> l
 
 
 def labels(ours: Mapping[str, str]) -> list[str]:
-    """Return the options that give an object our labels."""
+    """Return the options that set Citadelle labels on an object."""
     return options(label={LABEL + key: value for key, value in ours.items()})
 
 
 def _machines(argv: Iterable[str]) -> list[Machine]:
-    """Return the machines of what a command line names, each once; this one if it names nothing."""
+    """Return the distinct machines of the objects in a command line, by default the local one."""
     return list(dict.fromkeys(w.machine for w in argv if isinstance(w, LocatedName))) or [HERE]
 
 
@@ -79,9 +79,9 @@ def docker(
     aloud: bool = False,
     on: Machine | None = None,
 ) -> str:
-    """Run ``docker`` and return its standard output; ``aloud``, its messages go to the operator.
+    """Run ``docker`` and return its output. With ``show_stderr``, the operator sees stderr.
 
-    What it names may be on several machines: each one's engine is told its part, all at once.
+    If the named objects are on several machines, each engine handles its own, in parallel.
 
     Raises:
         CitadelleError: when the engine is absent, the command fails or takes too long.
@@ -93,10 +93,10 @@ def docker(
             return docker(*own, stdin=stdin, seconds=seconds, aloud=aloud)
 
         return "".join(hosts.each(machines, part).values())
-    # Podman builds by itself: BuildKit would be downloaded, and run as a container.
+    # Let Podman use its own builder. BuildKit would be downloaded and run as a container.
     variables = {"DOCKER_BUILDKIT": "0"} if argv[0] == "build" and hosts.is_podman(HERE) else {}
     try:
-        result = _ended(command(*argv, on=on), stdin, seconds, variables, aloud=aloud)
+        result = _run_to_exit(command(*argv, on=on), stdin, seconds, variables, aloud=aloud)
     except subprocess.TimeoutExpired:
         raise too_long(argv[0], seconds) from None
     if result.returncode:
@@ -105,25 +105,25 @@ def docker(
 
 
 def too_long(what: str, seconds: float) -> CitadelleError:
-    """Return the error of a command that has not ended."""
+    """Return the error for a command that timed out."""
     return CitadelleError(f"docker {what} n'a pas fini en {seconds:.0f} s : voir « docker ps ».")
 
 
-def failure(what: str, said: bytes) -> CitadelleError:
+def failure(what: str, output: bytes) -> CitadelleError:
     """Return the error of a command that has failed, with the end of its output."""
-    tail = "\n".join(said.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
+    tail = "\n".join(output.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
     if disk := unmounted(tail):
         tail = f"{disk} : {NO_DISK} (docs/disques.md)."
     return CitadelleError(f"docker {what} a échoué : {tail}")
 
 
-def unmounted(said: str) -> str:
-    """Return the directory whose absence kept the engine from mounting a volume, if it says so."""
-    found = UNMOUNTED.search(said)
+def unmounted(output: str) -> str:
+    """Return a message naming the missing directory, if the output reports a failed mount."""
+    found = UNMOUNTED.search(output)
     return f"{found[1] or found[2]} est introuvable" if found else ""
 
 
-def _ended(
+def _run_to_exit(
     argv: Sequence[str],
     stdin: bytes | None,
     seconds: float,
@@ -131,10 +131,10 @@ def _ended(
     *,
     aloud: bool,
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a command to its end, also when it is interrupted or takes too long.
+    """Run a command and wait for it to exit, even after an interruption or a timeout.
 
-    ``subprocess.run`` would kill `docker` alone: compose, its child, would go on for a second or
-    two, starting containers beside whatever comes next (`destroy`, another `up`).
+    ``subprocess.run`` would kill only `docker`. Its child, Compose, would keep starting containers
+    for a second or two, concurrently with the next command (`destroy`, or another `up`).
     """
     entry = None if stdin is None else subprocess.PIPE
     errors = None if aloud else subprocess.PIPE
@@ -154,7 +154,7 @@ def _ended(
 
 
 def client() -> str:
-    """Return the path of the engine's command; CitadelleError when it is not installed."""
+    """Return the path of the ``docker`` command, or raise CitadelleError if it is missing."""
     path = shutil.which("docker")
     if path is None:
         raise CitadelleError("docker introuvable : lancez « ./bootstrap », qui l'installe.")

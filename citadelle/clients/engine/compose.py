@@ -1,4 +1,4 @@
-"""Compose, run from this machine against each engine, on one model for all of them."""
+"""Run Compose locally against each machine's engine, from one model of the whole cluster."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from citadelle.base import files
 from citadelle.clients.engine import api, cli, containers, hosts, images, podman, system
 from citadelle.model.topology.machine import LocatedName, Machine
 
-# It recreates or stops containers; PostgreSQL alone may take a minute to stop.
+# Compose recreates or stops containers, and PostgreSQL alone may take a minute to stop.
 SECONDS = 300
-# Of SELinux's multi-category security.
+# SELinux's multi-category security has this many categories.
 CATEGORIES = 1024
 
 
 @dataclass(frozen=True)
 class Project:
-    """The file of the model's variables, and each machine's part of the model."""
+    """A Compose project, made of one variables file and one Compose file for each machine."""
 
     variables: Path
     file: Callable[[Machine], Path]
@@ -31,15 +31,15 @@ class Project:
     def up(
         self, *services: str, alone: bool = False, start: bool = True, orphans: bool = True
     ) -> None:
-        """Create or replace services, and unless ``alone`` the holders of their networks.
+        """Create or replace services, along with their pause containers unless ``alone``.
 
-        Without ``orphans``, the containers that are no longer in the model are removed.
+        If ``orphans`` is false, the containers that are no longer in the model are removed.
         """
         options = ["--no-build", "--detach" if start else "--no-start"]
         options += cli.options(no_deps=alone, remove_orphans=not orphans)
         own = hosts.grouped(services)
 
-        def there(machine: Machine) -> None:
+        def on_machine(machine: Machine) -> None:
             if not hosts.is_podman(machine):
                 self._run(machine, "up", *options, *own[machine])
                 return
@@ -48,13 +48,13 @@ class Project:
             if others:
                 self._run(machine, "up", "--no-recreate", "--no-build", "--no-start", *others)
 
-        hosts.each(own, there)
+        hosts.each(own, on_machine)
 
     def stop(self, *services: str) -> None:
-        """Stop those that run."""
+        """Stop the services that are running."""
         own = hosts.grouped(services)
 
-        def there(machine: Machine) -> None:
+        def on_machine(machine: Machine) -> None:
             self._run(machine, "stop", *own[machine])
             if hosts.is_podman(machine):
                 model = self._model(machine)["services"]
@@ -63,7 +63,7 @@ class Project:
                         LocatedName(model[service]["container_name"], machine)
                     )
 
-        hosts.each(own, there)
+        hosts.each(own, on_machine)
 
     def run_command(self, service: str, *argv: str, terminal: bool) -> list[str]:
         """Return a command line that runs a program in a one-off container of a service."""
@@ -71,7 +71,7 @@ class Project:
         return cli.command(*self.arguments(hosts.where(service)), "run", *options, service, *argv)
 
     def spawn(self, service: str, name: str, *argv: str) -> None:
-        """Start such a container under a name, and return at once."""
+        """Start a named one-off container of a service in the background."""
         options = ("--detach", "--rm", "--no-deps", "--no-TTY", f"--name={name}")
         self._run(hosts.where(service), "run", *options, service, *argv)
 
@@ -81,7 +81,7 @@ class Project:
         return cli.command(*self.arguments(hosts.where(services[0])), *options, *services)
 
     def arguments(self, machine: Machine) -> list[str]:
-        """Return how a Compose command starts; the model is adapted where an engine needs it."""
+        """Return the first arguments of a Compose command, adapting the model if necessary."""
         file = self.file(machine)
         if hosts.is_podman(machine) or system.has_selinux(machine):
             file = file.with_suffix(".engine.json")
@@ -102,16 +102,16 @@ class Project:
 
 
 def adapted(model: api.Json, *, for_podman: bool, selinux: bool) -> api.Json:
-    """Return the model as an engine needs it.
+    """Return the Compose model, adapted for Podman and for SELinux.
 
-    The plan does not see this: a change here reaches a container when it is next replaced.
+    The planner does not see these changes, which reach a container only when it is next replaced.
     """
     services, networks = {}, model["networks"]
     for name, one in model["services"].items():
-        holder = model["services"].get(_holder(one), {})
-        services[name] = podman.service(one, holder) if for_podman else {**one}
-        if selinux and (holder or name.endswith("-net")):
-            pod = level((holder or one)["container_name"])
+        pause_service = model["services"].get(_pause_service(one), {})
+        services[name] = podman.service(one, pause_service) if for_podman else {**one}
+        if selinux and (pause_service or name.endswith("-net")):
+            pod = level((pause_service or one)["container_name"])
             services[name]["security_opt"] = [*one["security_opt"], f"label=level:{pod}"]
     if for_podman:
         networks = {name: podman.network(one) for name, one in networks.items()}
@@ -124,40 +124,42 @@ def adapted(model: api.Json, *, for_podman: bool, selinux: bool) -> api.Json:
 
 
 def level(pod: str) -> str:
-    """Return the SELinux level of a pod's containers: across levels, no Unix socket connects."""
+    """Return the SELinux level that a pod's containers share, so that Unix sockets connect."""
     number, half = int.from_bytes(hashlib.sha256(pod.encode()).digest()), CATEGORIES // 2
     return f"s0:c{number % half},c{half + number // half % half}"
 
 
-def _holder(service: api.Json) -> str:
+def _pause_service(service: api.Json) -> str:
     mode, _, name = service.get("network_mode", "").partition(":")
     return str(name) if mode == "service" else ""
 
 
 def _remove_outdated(model: api.Json, asked: Sequence[str], *, alone: bool) -> list[str]:
-    """Stop and remove what must be replaced; return the services that went without being asked.
+    """Remove the outdated containers, and return the other services that had to go with them.
 
-    Compose replaces the holder of a network first, which Podman refuses while others are in it.
+    Compose replaces a pause container first, which Podman refuses while others use its network.
     """
     services, machine = model["services"], hosts.where(asked[0])
-    wanted = {*asked, *(() if alone else (_holder(services[name]) for name in asked))} - {""}
+    wanted = {*asked, *(() if alone else (_pause_service(services[name]) for name in asked))} - {""}
     known = images.identifiers(f"{model['name']}/*", machine)
     outdated = []
     for one in containers.find(
         *(LocatedName(services[n]["container_name"], machine) for n in wanted)
     ):
         service = services[one.service]
-        # Without its image, nothing would replace it.
+        # Fail now if the image is missing, because the container could not be recreated.
         image = known.get(service["image"]) or images.get(LocatedName(service["image"], machine)).id
         definition = api.own_labels(service["labels"])["definition"]
         if (one.image_id, one.labels.get("definition")) != (image, definition):
             outdated.append(one)
-    holders = {one.id for one in outdated if not one.joined}
+    pause_containers = {one.id for one in outdated if not one.joined}
     joined = [
-        one for one in (containers.everything(machine) if holders else ()) if one.joined in holders
+        one
+        for one in (containers.everything(machine) if pause_containers else ())
+        if one.joined in pause_containers
     ]
     gone = {one.name: one for one in (*outdated, *joined)}
-    # A node's server while its gateway and its network are still there.
+    # Stop a node's server first, while its gateway and its network are still up.
     for batch in (
         [name for name, one in gone.items() if one.joined and "-" not in one.service],
         [name for name, one in gone.items() if one.joined and "-" in one.service],

@@ -1,4 +1,4 @@
-"""Containers: their state, and what starts, stops and removes them. No name, nothing to do."""
+"""Inspect, start, stop and remove containers. A call with no names does nothing."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from citadelle.clients.engine import api, cli, hosts, images, podman
 from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 NEVER = datetime.min.replace(tzinfo=UTC)
-# For what does not wait for a program: an engine that takes longer must not delay a failover.
+# This bounds the calls that wait for no program, so that a slow engine cannot delay a failover.
 SECONDS = 120.0
 
 
@@ -29,10 +29,10 @@ class Port(NamedTuple):
 
 @dataclass(frozen=True)
 class Container:
-    """What an engine says of one; ``status`` is Docker's word, ``labels`` are ours.
+    """The state of a container, with Docker's ``status`` names and Citadelle's ``labels``.
 
-    ``service`` is its name in the Compose file, and ``lasting`` false for a one-off of it.
-    ``joined`` is the container whose network it lives in; ``volumes`` are by mount point.
+    ``service`` is its name in the Compose file, and ``lasting`` is false for a one-off container.
+    ``joined`` is the container whose network namespace it shares. ``volumes`` are by mount point.
     """
 
     name: str
@@ -61,15 +61,15 @@ class Container:
 
     @property
     def running(self) -> bool:
-        """Whether it has processes, even paused, or is about to have some again."""
+        """Whether the container is running, paused or restarting."""
         return self.status in ("running", "paused", "restarting")
 
 
 def parse(found: api.Json, machine: Machine = HERE) -> Container:
-    """Return what `inspect`'s JSON says."""
+    """Build a Container from the JSON of `inspect`."""
     state, config, host = found["State"], found["Config"], found["HostConfig"]
     labels, network = config["Labels"] or {}, found["NetworkSettings"]
-    mode, _, holder = host["NetworkMode"].partition(":")
+    mode, _, owner = host["NetworkMode"].partition(":")
     form, *test = (config.get("Healthcheck") or {}).get("Test") or ["NONE"]
     return Container(
         name=LocatedName(found["Name"].lstrip("/"), machine),
@@ -90,22 +90,22 @@ def parse(found: api.Json, machine: Machine = HERE) -> Container:
         health=((state.get("Health") or {}).get("Status") or "starting") if test else "healthy",
         health_check=("sh", "-c", *test) if form == "CMD-SHELL" else (*test,),
         restart_policy=host["RestartPolicy"]["Name"] or "no",
-        joined=holder if mode == "container" else "",
+        joined=owner if mode == "container" else "",
         addresses={name: one["IPAddress"] for name, one in (network["Networks"] or {}).items()},
-        ports=() if mode == "container" else ports(network["Ports"]),  # Podman shows the holder's
+        ports=() if mode == "container" else ports(network["Ports"]),  # Podman repeats the pod's
         volumes={m["Destination"]: m["Name"] for m in found["Mounts"] if m["Type"] == "volume"},
         selinux_level=found["ProcessLabel"].split(":", 3)[-1],
     )
 
 
 def ports(bindings: api.Json | None) -> tuple[Port, ...]:
-    """Return those of a port map of the API."""
+    """Return the ports in a port map of the API."""
     rows = ((inner, one) for inner, some in (bindings or {}).items() for one in some or ())
     return tuple(Port(inner, one["HostIp"], one["HostPort"]) for inner, one in rows)
 
 
 def named(rows: Iterable[api.Json], machine: Machine) -> list[LocatedName]:
-    """Return the names in a list of the API; one that is being removed may have lost its own."""
+    """Return the names in a list from the API, skipping containers left nameless by removal."""
     return [
         LocatedName(min(row["Names"], key=len).lstrip("/"), machine) for row in rows if row["Names"]
     ]
@@ -117,34 +117,34 @@ def get(name: str) -> Container:
 
 
 def find(*names: str) -> list[Container]:
-    """Return those that exist."""
+    """Return the named containers that exist."""
     found = zip(names, api.inspect("container", *names, missing_ok=True), strict=True)
     return [parse(one, hosts.where(name)) for name, one in found if one]
 
 
 def everything(machine: Machine = HERE) -> list[Container]:
-    """Return all those of a machine, ours or not."""
+    """Return all the containers of a machine, including those that are not Citadelle's."""
     return find(*named(api.listed("container", machine, {}), machine))
 
 
 def using(volume: str) -> list[str]:
-    """Return the names of those that mount a volume, running or not."""
+    """Return the names of the containers that mount a volume, running or not."""
     machine = hosts.where(volume)
     return [*named(api.listed("container", machine, {}, volume=[volume]), machine)]
 
 
-def _order(names: Iterable[str], *argv: str, seconds: float = cli.PATIENCE_SECONDS) -> None:
+def _run_on(names: Iterable[str], *argv: str, seconds: float = cli.PATIENCE_SECONDS) -> None:
     if names := [*names]:
         cli.docker(*argv, *names, seconds=seconds)
 
 
 def start(*names: str) -> None:
-    """Start those that do not run, in this order."""
-    _order(names, "start")
+    """Start the containers that are not running, in the given order."""
+    _run_on(names, "start")
 
 
 def stop(*names: str, grace: int = 0) -> None:
-    """Stop them; killed after ``grace`` seconds, by default those of their definition."""
+    """Stop containers, killing them after ``grace`` seconds (by default, their own timeout)."""
     _stop(names, grace)
     for name in names:
         if hosts.is_podman(hosts.where(name)):
@@ -152,7 +152,7 @@ def stop(*names: str, grace: int = 0) -> None:
 
 
 def _stop(names: Iterable[str], grace: int) -> None:
-    _order(
+    _run_on(
         names,
         "stop",
         *cli.options(time=grace),
@@ -161,9 +161,9 @@ def _stop(names: Iterable[str], grace: int) -> None:
 
 
 def ensure_stopped(name: str, grace: int = 0) -> None:
-    """On Podman, stop a container that a stop has left in its restart loop.
+    """On Podman, stop a container that is still in its restart loop after a stop request.
 
-    Between an exit and the restart, its API accepts a stop and ignores it (StopContainer in
+    Between an exit and the restart, Podman's API accepts a stop and ignores it (StopContainer in
     pkg/api/handlers/compat/containers_stop.go).
     """
 
@@ -177,9 +177,9 @@ def ensure_stopped(name: str, grace: int = 0) -> None:
             return None
         if podman.is_down(found["State"]):
             return None
-        # It is not restarted without the holder of its network, and stays `stopped`.
-        holders = (inspect(one)["State"] for one in found["Dependencies"] or ())
-        if found["State"]["Status"] == "stopped" and any(map(podman.is_down, holders)):
+        # If its pause container is down, it is not restarted and stays `stopped`.
+        owners = (inspect(one)["State"] for one in found["Dependencies"] or ())
+        if found["State"]["Status"] == "stopped" and any(map(podman.is_down, owners)):
             return None
         _stop([name], 1 if _cancel_restart(name) else grace)
         return "Podman le relance"
@@ -189,7 +189,7 @@ def ensure_stopped(name: str, grace: int = 0) -> None:
 
 
 def _cancel_restart(name: str) -> bool:
-    """Run `podman init`, which starts no program; false if refused, as when it has restarted."""
+    """Run `podman init`, which starts no program. Return False if refused, as after a restart."""
     with (
         suppress(CitadelleError),
         api.connection(hosts.where(name), SECONDS) as link,
@@ -200,69 +200,69 @@ def _cancel_restart(name: str) -> bool:
 
 
 def restart(*names: str, grace: int = 0) -> None:
-    """Stop and start each in turn."""
-    _order(names, "restart", *cli.options(time=grace))
+    """Restart the containers one after the other."""
+    _run_on(names, "restart", *cli.options(time=grace))
 
 
 def kill(*names: str, signal: str = "") -> None:
-    """Send SIGKILL, or another signal, to their first process."""
-    _order(names, "kill", *cli.options(signal=signal), seconds=SECONDS)
+    """Send SIGKILL, or another signal, to each container's main process."""
+    _run_on(names, "kill", *cli.options(signal=signal), seconds=SECONDS)
 
 
 def pause(*names: str) -> None:
-    """Freeze their processes."""
-    _order(names, "pause")
+    """Freeze the processes of the containers."""
+    _run_on(names, "pause")
 
 
 def unpause(*names: str) -> None:
-    """Let them run again."""
-    _order(names, "unpause")
+    """Unfreeze the processes of the containers."""
+    _run_on(names, "unpause")
 
 
 def set_restart_policy(policy: str, *names: str) -> None:
-    """Say whether the engine may start them again by itself."""
-    _order(names, "update", f"--restart={policy}", seconds=SECONDS)
+    """Set the restart policy of the containers."""
+    _run_on(names, "update", f"--restart={policy}", seconds=SECONDS)
 
 
 def remove(*names: str) -> None:
-    """Kill and remove those that exist, with their anonymous volumes."""
-    order = ("rm", "--force", "--volumes")
+    """Kill and remove the containers that exist, with their anonymous volumes."""
+    argv = ("rm", "--force", "--volumes")
     on_podman = [name for name in names if hosts.is_podman(hosts.where(name))]
-    _order((name for name in names if not hosts.is_podman(hosts.where(name))), *order)
+    _run_on((name for name in names if not hosts.is_podman(hosts.where(name))), *argv)
     # Podman would wait for a clean stop, and keeps a container whose network another has joined.
     found = find(*on_podman)
     for batch in ([one for one in found if one.joined], [one for one in found if not one.joined]):
-        with suppress(CitadelleError):  # it has just ended, or removing it says what is wrong
+        with suppress(CitadelleError):  # it has just exited, or the removal reports the error
             kill(*(one.name for one in batch if one.running))
-        _order((one.name for one in batch), *order)
+        _run_on((one.name for one in batch), *argv)
 
 
 def processes(name: str) -> str:
-    """Return the command lines of its processes, one a line."""
+    """Return the command lines of a container's processes, one per line."""
     rows = api.call(hosts.where(name), f"/containers/{name}/top")["Processes"]
     return "\n".join(" ".join(row) for row in rows or ())
 
 
 def log_command(name: str, since: str = "", lines: int = 0, *, follow: bool = False) -> list[str]:
-    """Return a command line that prints its log, possibly since a moment or for a duration."""
+    """Return a command line that prints a container's log. ``since`` is a time or a duration."""
     return cli.command("logs", *cli.options(since=since, tail=lines, follow=follow), name)
 
 
 def logs(container: str, since: str = "", lines: int = 0) -> str:
-    """Return a container's log, both of its streams, possibly since a moment (RFC 3339)."""
+    """Return a container's stdout and stderr, optionally since an RFC 3339 time."""
     try:
         result = subprocess.run(
             log_command(container, since, lines),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             timeout=cli.PATIENCE_SECONDS,
-            check=False,  # checked below, with what it said
+            check=False,  # checked below, to quote the output
         )
     except subprocess.TimeoutExpired:
         raise CitadelleError(
             f"docker logs {container} ne finit pas : voir « docker ps »."
         ) from None
-    said = result.stdout.decode(errors="replace")
+    output = result.stdout.decode(errors="replace")
     if result.returncode:
-        raise CitadelleError(f"docker logs {container} a échoué : {said.strip()}")
-    return said
+        raise CitadelleError(f"docker logs {container} a échoué : {output.strip()}")
+    return output

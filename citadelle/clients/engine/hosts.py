@@ -1,4 +1,4 @@
-"""Which engine a name belongs to, and the socket that leads to it."""
+"""Find the machine that a name belongs to, and the socket of that machine's engine."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ Found = TypeVar("Found")
 
 
 def where(word: str) -> Machine:
-    """Return the machine that has what a word names; this one if the word does not know."""
+    """Return the machine of a ``LocatedName``, or the local machine for a plain string."""
     return word.machine if isinstance(word, LocatedName) else HERE
 
 
 def each(machines: Iterable[Machine], work: Callable[[Machine], Found]) -> dict[Machine, Found]:
-    """Do the same for several machines at once; an error is raised when all have ended."""
+    """Run ``work`` for each machine in parallel. An error is raised once all have finished."""
     asked = list(machines)
     if len(asked) == 1:
         return {asked[0]: work(asked[0])}
@@ -31,7 +31,7 @@ def each(machines: Iterable[Machine], work: Callable[[Machine], Found]) -> dict[
 
 
 def grouped(names: Iterable[str]) -> dict[Machine, list[str]]:
-    """Return the names by machine."""
+    """Group names by machine."""
     found: dict[Machine, list[str]] = {}
     for name in names:
         found.setdefault(where(name), []).append(name)
@@ -44,7 +44,7 @@ def is_podman(machine: Machine) -> bool:
 
 
 def socket(machine: Machine) -> str:
-    """Return the path of an engine's socket; nothing when only the Docker client knows the way."""
+    """Return the path of an engine's socket, or "" if only the Docker client can reach it."""
     return str(tunnel.path(machine, tunnel.engine(machine))) if machine.ssh else _local()
 
 

@@ -1,4 +1,4 @@
-"""Images, by the names that Docker shows: without Podman's ``localhost/`` or ``docker.io/``."""
+"""Manage images by their Docker names, without Podman's ``localhost/`` or ``docker.io/``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from urllib.parse import quote
 from citadelle.clients.engine import api, cli, hosts, proxies
 from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
-# A gigabyte by a line of 10 Mbit/s; a build on a slow machine with a slow mirror.
+# This allows for a gigabyte at 10 Mbit/s, or for a build on a slow machine with a slow mirror.
 SECONDS = 1800
 LOCALHOST = "localhost/"
 REGISTRY = re.compile(r"^(localhost/|docker\.io/(library/)?)")
@@ -23,7 +23,7 @@ REGISTRY = re.compile(r"^(localhost/|docker\.io/(library/)?)")
 
 @dataclass(frozen=True)
 class Image:
-    """``labels`` are ours; of its ``variables``, it has the names."""
+    """An image, with its Citadelle ``labels`` and the names of its environment ``variables``."""
 
     id: str
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -34,7 +34,7 @@ class Image:
 
     @property
     def label_names(self) -> tuple[str, ...]:
-        """Those of all its labels."""
+        """The names of all the image's labels."""
         return tuple(self.all_labels)
 
 
@@ -52,7 +52,7 @@ def short(name: str) -> str:
 
 
 def tags(row: api.Json, machine: Machine) -> list[str]:
-    """Return the names in a summary of the API; for Docker, ``localhost/`` makes another name."""
+    """Return the tags in an API summary. On Docker, ``localhost/`` is part of the name."""
     names = [name for name in row.get("RepoTags") or () if "<none>" not in name]
     return [*map(short, names)] if hosts.is_podman(machine) else names
 
@@ -72,8 +72,8 @@ def get(name: str) -> Image:
 
 
 def identifiers(repository: str = "", machine: Machine = HERE) -> dict[str, str]:
-    """Return those of all named images, or of a repository's (``*`` allowed); the newest first."""
-    # Docker sizes each image that it lists; Podman matches other names than those it is given.
+    """Return image IDs by name, newest first, optionally for one repository (``*`` allowed)."""
+    # Docker sizes each image it lists, so filter there. Podman's filter matches other names.
     asked = [repository] if repository and not hosts.is_podman(machine) else []
     rows = sorted(
         api.listed("image", machine, {}, reference=asked), key=lambda row: -row["Created"]
@@ -87,7 +87,7 @@ def identifiers(repository: str = "", machine: Machine = HERE) -> dict[str, str]
 
 
 def history(name: str) -> list[Step]:
-    """Return how an image was made."""
+    """Return the build history of an image."""
     return [
         Step(
             datetime.fromtimestamp(row["Created"], UTC),
@@ -99,18 +99,18 @@ def history(name: str) -> list[Step]:
 
 
 def tag(image: str, name: str) -> None:
-    """Give an image one more name."""
+    """Add a tag to an image."""
     cli.docker("image", "tag", image, name)
 
 
 def remove(*names: str) -> None:
-    """Remove these names, and each image with its last."""
+    """Remove these tags. An image is deleted with its last tag."""
     if names:
         cli.docker("image", "rm", *names)
 
 
 def prune(label: str, hours: int) -> None:
-    """Remove this machine's unnamed images that have one of our labels, from that age on."""
+    """Remove the local untagged images that have a Citadelle label and are ``hours`` old."""
     cli.docker(
         "image",
         "prune",
@@ -126,7 +126,7 @@ def pull(name: str, seconds: float) -> None:
 
 
 def create(name: str, root: Path | bytes, **labels: str) -> None:
-    """Make an image of a tar archive."""
+    """Import a tar archive as an image."""
     changes = [f"--change=LABEL {cli.LABEL}{key}={value}" for key, value in labels.items()]
     source, content = ("-", root) if isinstance(root, bytes) else (str(root), None)
     cli.docker("import", *changes, source, name, stdin=content)
@@ -141,14 +141,14 @@ def build(
     labels: Mapping[str, str] | None = None,
     cache: bool = True,
 ) -> None:
-    """Build the Dockerfile of a folder; without a name, for the builder's cache."""
+    """Build the Dockerfile of a folder. Without a name, this only fills the build cache."""
     argv = ["build", "--force-rm", *cli.labels(labels or {}), *proxies.for_build(), str(context)]
     argv += cli.options(target=target, build_arg=arguments, no_cache=not cache)
     if not (name and api.inspect("image", name, missing_ok=True)[0]):
         cli.docker(*argv, *cli.options(tag=name), seconds=SECONDS)
         return
-    # With containerd's store, `build --tag` removes the image that has this name even while
-    # containers run it (Docker 28.5), and commands start their tools from it; `tag` leaves it.
+    # With containerd's store, `build --tag` removes the image that had this name even while
+    # containers run it (Docker 28.5). Commands start their tools from it, and `tag` keeps it.
     with tempfile.TemporaryDirectory() as scratch:
         built = Path(scratch) / "image"
         cli.docker(*argv, f"--iidfile={built}", seconds=SECONDS)
@@ -156,34 +156,34 @@ def build(
 
 
 def derive(source: str, name: str, labels: Mapping[str, str]) -> None:
-    """Make an image of the same layers as another, with these labels."""
+    """Create an image that has the layers of ``source`` and these labels."""
     with tempfile.TemporaryDirectory() as scratch:
         (Path(scratch) / "Dockerfile").write_text(f"FROM {source}\n", encoding="utf-8")
         build(Path(scratch), name, labels=labels)
 
 
 def save(names: Iterable[str], archive: Path, machine: Machine = HERE) -> None:
-    """Write images of a machine to a file of this one."""
+    """Save images of a machine to a local file."""
     cli.docker("save", f"--output={archive}", *names, seconds=SECONDS, on=machine)
 
 
 def save_command(*names: str) -> list[str]:
-    """Return a command line that prints the same."""
+    """Return a command line that writes an archive of the images to standard output."""
     return cli.command("save", *names)
 
 
 def load(archive: Path) -> None:
-    """Give this machine the images of a file."""
+    """Load the images of an archive into the local engine."""
     rename_loaded(cli.docker("load", f"--input={archive}", seconds=SECONDS), HERE)
 
 
 def load_command(machine: Machine) -> list[str]:
-    """Return a command line that loads its input; its output is for `rename_loaded`."""
+    """Return a command line that loads images from stdin. Pass its output to `rename_loaded`."""
     return cli.command("load", on=machine)
 
 
-def rename_loaded(said: str, machine: Machine) -> None:
-    """Give their own names to the images that Podman has saved and Docker has loaded."""
-    for name in () if hosts.is_podman(machine) else re.findall(rf"image: ({LOCALHOST}\S+)", said):
+def rename_loaded(output: str, machine: Machine) -> None:
+    """Remove the ``localhost/`` prefix from images that Podman saved and Docker loaded."""
+    for name in () if hosts.is_podman(machine) else re.findall(rf"image: ({LOCALHOST}\S+)", output):
         tag(LocatedName(name, machine), short(name))
         remove(LocatedName(name, machine))

@@ -1,4 +1,4 @@
-"""Bridge networks."""
+"""Inspect, create and remove bridge networks."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from citadelle.model.topology.machine import HERE, LocatedName, Machine
 
 @dataclass(frozen=True)
 class Network:
-    """``labels`` are ours; ``members`` are the running containers on it.
+    """A network, with its Citadelle ``labels`` and its running containers (``members``).
 
-    From a ``closed`` one, published ports answer and no connection leaves. Podman leaves that to
-    the table of scripts/server/citadelle-reseau: ``needs_filter``.
+    A ``closed`` network serves published ports but allows no outbound connection. On Podman, this
+    relies on the nftables table of scripts/server/citadelle-reseau, hence ``needs_filter``.
     """
 
     name: str
@@ -31,7 +31,7 @@ class Network:
 
 
 def parse(row: api.Json, machine: Machine = HERE) -> Network:
-    """Return what `inspect`'s JSON says."""
+    """Build a Network from the JSON of `inspect`."""
     options = row["Options"] or {}
     bridge = options.get(podman.BRIDGE) or f"br-{row['Id'][:12]}"
     closed = options.get(podman.MASQUERADE) == "false"
@@ -61,12 +61,12 @@ def get(name: str) -> Network:
 
 
 def everything(machine: Machine = HERE) -> list[Network]:
-    """Return all those of a machine, ours or not, without their members."""
+    """Return all the networks of a machine, Citadelle's or not, without their members."""
     return [parse(row, machine) for row in api.listed("network", machine, {})]
 
 
 def create_closed(name: str, labels: Mapping[str, str]) -> None:
-    """Make a network from which no connection leaves."""
+    """Create a network that allows no outbound connection."""
     options = {podman.MASQUERADE: "false"}
     if hosts.is_podman(hosts.where(name)):
         options = podman.bridge(name, podman.CLOSED)
@@ -74,11 +74,11 @@ def create_closed(name: str, labels: Mapping[str, str]) -> None:
 
 
 def connect(network: str, container: str) -> None:
-    """Put a container on one more network."""
+    """Connect a container to an additional network."""
     cli.docker("network", "connect", network, container)
 
 
 def remove(*names: str) -> None:
-    """Remove networks that nobody is on."""
+    """Remove networks that no container uses."""
     if names:
         cli.docker("network", "rm", *names)

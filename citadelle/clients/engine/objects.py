@@ -1,4 +1,4 @@
-"""What is the same for each kind of object: container, volume, network or image."""
+"""List, inspect and remove engine objects by kind: container, volume, network or image."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None
 
 
 def labels_of(kind: str, name: str) -> dict[str, str]:
-    """Return our labels of an object."""
+    """Return the Citadelle labels of an object."""
     (found,) = api.inspect(kind, name)
     return api.own_labels(found.get("Config", found).get("Labels"))
 
 
 def described(kind: str, *names: str) -> str:
-    """Return all that the engines say of some objects, as a text to search."""
+    """Return the full `inspect` output of some objects, as text to search."""
     return json.dumps(api.inspect(kind, *names), ensure_ascii=False)
 
 
 def remove(kind: str, *names: str) -> None:
-    """Remove containers, even running; or volumes or networks that none uses."""
+    """Remove containers (even running ones), unused volumes or unused networks."""
     {"container": containers, "volume": volumes, "network": networks}[kind].remove(*names)

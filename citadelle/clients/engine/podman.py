@@ -1,4 +1,4 @@
-"""What Podman must be told otherwise than Docker, for the same result. No call is made here."""
+"""Translate Docker options and Compose definitions for Podman. This module makes no call."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-# Its states that Docker has not.
+# This maps the states that only Podman has to Docker's.
 STATES = {
     "configured": "created",
     "initialized": "created",
     "stopped": "exited",
     "stopping": "running",
 }
-# It also records an order that had nothing to do as a container's error.
+# Podman also records a request that had nothing to do as an error of the container.
 NO_FAILURE = ("container state improper", "container already stopped", "container is running")
 BRIDGE = "com.docker.network.bridge.name"
 MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
-# It masquerades every network that is not internal: scripts/server/citadelle-reseau filters the
-# bridges by these first letters.
+# Podman masquerades every network that is not internal, so scripts/server/citadelle-reseau filters
+# the bridges by these name prefixes.
 INTERNAL, CLOSED, OPEN = "ctdi", "ctdc", "ctdo"
-# Writable in a read-only container; RHEL copies the machine's subscription keys to the last.
+# Podman keeps these writable in a read-only container. RHEL puts subscription keys in the last.
 IMPLIED = ("/tmp", "/var/tmp", "/run", "/run/secrets")  # noqa: S108  # in the container
-# What it adds to every container, and to every image that it builds.
+# Podman adds these variables to every container, and this label to every image that it builds.
 VARIABLES = {"container", "HOME", "HOSTNAME", "TERM"}
 BUILDER_LABEL = "io.buildah.version"
 
 
 def is_down(state: Mapping[str, Any]) -> bool:
-    """Tell from the ``State`` of its own API whether a container stays down until it is started.
+    """Tell from the native API's ``State`` whether a container stays down until it is started.
 
-    ``stopped`` lasts from an exit until the restart policy is applied.
+    The ``stopped`` state lasts from an exit until the restart policy is applied.
     """
     if state["Status"] == "stopped":
         return bool(state.get("StoppedByUser"))
@@ -42,30 +42,30 @@ def is_down(state: Mapping[str, Any]) -> bool:
 def tmpfs(
     mounts: Iterable[str], taken: Iterable[str] = (), *, from_root: bool = False
 ) -> list[str]:
-    """Return Docker's ``PLACE:OPTIONS`` for Podman, and close the implied places not ``taken``.
+    """Translate tmpfs options for Podman, and make the IMPLIED paths read-only unless ``taken``.
 
-    It has no ``uid=``: ``U`` is the container's account. One that starts ``from_root`` and then
-    leaves it gets a sticky directory.
+    Podman has no ``uid=``, but ``U`` gives the mount to the container's user. A container that
+    starts as root and then drops privileges (``from_root``) gets a sticky directory instead.
     """
-    found = {place: ["ro"] for place in IMPLIED if place not in {*taken}}
-    for place, _, text in (mount.partition(":") for mount in mounts):
+    found = {target: ["ro"] for target in IMPLIED if target not in {*taken}}
+    for target, _, text in (mount.partition(":") for mount in mounts):
         owned = "uid=" in text
         dropped = ("uid=", "gid=", *(["mode="] if owned and from_root else ()))
-        found[place] = [one for one in text.split(",") if one and not one.startswith(dropped)]
-        found[place] += ["mode=1777" if from_root else "U"] if owned else []
+        found[target] = [one for one in text.split(",") if one and not one.startswith(dropped)]
+        found[target] += ["mode=1777" if from_root else "U"] if owned else []
     return [
-        f"{place}:{','.join([*options, *(() if 'exec' in options else ['noexec']), 'notmpcopyup'])}"
-        for place, options in found.items()
+        f"{path}:{','.join([*options, *(() if 'exec' in options else ['noexec']), 'notmpcopyup'])}"
+        for path, options in found.items()
     ]
 
 
 def bridge(network: str, kind: str) -> dict[str, str]:
-    """Return the options that name a network's bridge, in the 15 letters of an interface."""
+    """Return the options that name a network's bridge, within an interface's 15 characters."""
     return {BRIDGE: kind + hashlib.sha256(network.encode()).hexdigest()[:11]}
 
 
 def with_owner(options: Mapping[str, str], uid: int, gid: int) -> dict[str, str]:
-    """Return a volume's options with an owner: else, while empty, it goes to whoever mounts it."""
+    """Add an owner to a volume's options. Otherwise an empty volume goes to whoever mounts it."""
     return {**options, "o": f"{options.get('o', '')},uid={uid},gid={gid}".lstrip(",")}
 
 
@@ -75,37 +75,37 @@ def without_owner(options: Mapping[str, str]) -> dict[str, str]:
     return {key: value for key, value in found.items() if value and key not in ("UID", "GID")}
 
 
-def service(docker: Mapping[str, Any], holder: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a service of the Compose model; ``holder`` is the one whose network it joins."""
+def service(docker: Mapping[str, Any], pause_service: Mapping[str, Any]) -> dict[str, Any]:
+    """Translate a Compose service. ``pause_service`` is the one whose network it joins, if any."""
     from_root = "SETUID" in docker.get("cap_add", ())
     found = {**docker, "tmpfs": tmpfs(docker.get("tmpfs", ()), from_root=from_root)}
-    # It keeps one file, and empties it when full.
+    # Podman keeps a single log file, and truncates it when it is full.
     found["logging"] = {"driver": "json-file", "options": {"max-size": "60m"}}
-    # As Docker does. At shutdown, systemd ends all of machine.slice before citadelle-noeuds can.
+    # Match Docker: at shutdown, systemd would stop machine.slice before citadelle-noeuds runs.
     found["cgroup_parent"] = "system.slice"
     if docker.get("dns") == ["127.0.0.1"]:
-        # aardvark-dns would ask the machine's own loopback; to this address, it cannot send.
+        # aardvark-dns would query the host's loopback, whereas it cannot send to this address.
         found["dns"] = ["255.255.255.255"]
-    if holder:
-        found["hostname"] = holder["hostname"]
+    if pause_service:
+        found["hostname"] = pause_service["hostname"]
     if docker.get("ports") and {"front", "out"} <= docker["networks"].keys():
-        # It would publish on either network, at random: citadelle-reseau reads where.
+        # Podman would publish on either network at random. This label tells citadelle-reseau which.
         front = docker["networks"]["front"]["ipv4_address"]
         ports = " ".join(f"{port}:{front}" for port in docker["ports"])
         found["labels"] = {**docker["labels"], "fr.citadelle.published": ports}
     if "dns" in docker and (sources := _dns_sources(docker["networks"])):
         found["labels"] = {**found["labels"], "fr.citadelle.dns": sources}
     form, *test = docker.get("healthcheck", {}).get("test", ["NONE"])
-    if form == "CMD" and any(" " in word for word in test):  # it would split that word
+    if form == "CMD" and any(" " in word for word in test):  # Podman would split that word
         found["healthcheck"] = {**docker["healthcheck"], "test": ["CMD-SHELL", shlex.join(test)]}
     return found
 
 
 def _dns_sources(networks: Mapping[str, Any]) -> str:
-    """Return ``INTERNAL:FRONT`` addresses, for citadelle-reseau; FRONT is empty without one.
+    """Return ``INTERNAL:FRONT`` address pairs for citadelle-reseau. FRONT may be empty.
 
-    To a question from an internal network, aardvark-dns 1.14 applies the machine's servers and
-    not the container's, if that one has another network too.
+    If a container also has an external network, aardvark-dns 1.14 forwards the queries from its
+    internal network to the host's DNS servers instead of the container's.
     """
     internal = [name for name in networks if name not in ("front", "out")]
     if len(internal) == len(networks):
@@ -115,7 +115,7 @@ def _dns_sources(networks: Mapping[str, Any]) -> str:
 
 
 def network(docker: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a network of the Compose model."""
+    """Translate a Compose network."""
     closed = docker.get("driver_opts", {}).get(MASQUERADE) == "false"
     kind = INTERNAL if docker.get("internal") else CLOSED if closed else OPEN
     return {**docker, "driver_opts": bridge(docker["name"], kind)}

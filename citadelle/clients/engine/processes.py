@@ -1,4 +1,4 @@
-"""Programs run in a container that is already running."""
+"""Run programs in a container that is already running."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from urllib.parse import quote
 from citadelle.clients.engine import api, cli, hosts
 from citadelle.model.topology.machine import Machine
 
-# Before each piece of output: its stream, and its size (Engine API, « Stream format »).
+# Each chunk of output starts with its stream and its size (Engine API, "Stream format").
 HEADER = struct.Struct(">BxxxI")
 STDOUT = 1
 
@@ -36,8 +36,8 @@ def execute(
     output, errors = bytearray(), bytearray()
     with api.connection(machine, seconds) as link:
         try:
-            for stream, piece in _pieces(link, path, stdin, deadline):
-                (output if stream == STDOUT else errors).extend(piece)
+            for stream, chunk in _chunks(link, path, stdin, deadline):
+                (output if stream == STDOUT else errors).extend(chunk)
             code = _exit_code(machine, path, deadline)
         except TimeoutError:
             raise cli.too_long("exec", seconds) from None
@@ -46,7 +46,7 @@ def execute(
     return output.decode(errors="replace")
 
 
-def _pieces(
+def _chunks(
     link: socket.socket, path: str, stdin: bytes | None, deadline: float
 ) -> Iterator[tuple[int, bytes]]:
     with api.send(link, f"{path}/start", {}, Connection="Upgrade", Upgrade="tcp") as response:
@@ -54,23 +54,23 @@ def _pieces(
             threading.Thread(target=_feed, args=(link.dup(), stdin), daemon=True).start()
         while len(header := response.fp.read(HEADER.size)) == HEADER.size:
             stream, size = HEADER.unpack(header)
-            if len(piece := response.fp.read(size)) < size:
+            if len(chunk := response.fp.read(size)) < size:
                 break
-            yield stream, piece
+            yield stream, chunk
             link.settimeout(_left(deadline))
         if header:
             raise ConnectionError("réponse coupée")
 
 
 def _feed(link: socket.socket, content: bytes) -> None:
-    with link, suppress(OSError):  # a program that reads no further says why by its exit code
+    with link, suppress(OSError):  # if the program stops reading, its exit code tells why
         link.sendall(content)
         link.shutdown(socket.SHUT_WR)
 
 
 def _exit_code(machine: Machine, path: str, deadline: float) -> int:
     seen = api.call(machine, f"{path}/json", seconds=_left(deadline))
-    # Both engines record it before they end the output.
+    # Both engines record the exit code before they close the output.
     if seen["Running"] or seen["ExitCode"] is None:
         raise ConnectionError("réponse coupée")
     return int(seen["ExitCode"])
@@ -83,7 +83,7 @@ def _left(deadline: float) -> float:
 
 
 def spawn(container: str, *argv: str) -> None:
-    """Start a program in a container, and leave it there."""
+    """Start a program in a container without waiting for it."""
     cli.docker("exec", "--detach", container, *argv)
 
 

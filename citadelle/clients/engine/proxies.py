@@ -1,7 +1,7 @@
-"""HTTP proxies go to the containers that download, and to no other.
+"""Pass HTTP proxy settings only to the containers that download something.
 
-The Docker client gives the ``proxies`` of its configuration to every container that it creates,
-passwords included: a health check would then ask the proxy for localhost.
+The Docker client gives the ``proxies`` of its configuration, passwords included, to every container
+that it creates. A health check would then send its localhost request to the proxy.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from functools import cache
 from pathlib import Path
 
 VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
-# On a container that keeps the client's proxies.
+# This label marks a container that keeps the client's proxies.
 DOWNLOADS = "--label=fr.citadelle.downloads=1"
 
 
 def for_build() -> list[str]:
-    """Return docker's options for those of the environment; the image does not keep them."""
+    """Return the build arguments for the environment's proxies. The image does not keep them."""
     return [f"--build-arg={name}" for name in VARIABLES if name in os.environ]
 
 
@@ -34,16 +34,16 @@ def client_options(argv: Sequence[str]) -> tuple[str, ...]:
     """Return the client's options that keep its proxies out of what a command creates."""
     if argv[0] not in ("run", "create", "compose") or DOWNLOADS in argv:
         return ()
-    return _without(client_folder())
+    return _config_without_proxies(client_folder())
 
 
 def client_folder() -> Path:
-    """Return where the Docker client has its configuration."""
+    """Return the Docker client's configuration folder."""
     return Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker").absolute()
 
 
 @cache
-def _without(folder: Path) -> tuple[str, ...]:
+def _config_without_proxies(folder: Path) -> tuple[str, ...]:
     try:
         settings = json.loads((folder / "config.json").read_bytes())
         del settings["proxies"]

@@ -1,4 +1,4 @@
-"""How an engine confines a container, in the same terms for Docker and Podman."""
+"""Describe a container's security settings in the same terms for Docker and Podman."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from citadelle.clients.engine.containers import Container, Port
 from citadelle.model.topology.machine import HERE, Machine
 
 NAMESPACES = ("PidMode", "IpcMode", "UTSMode", "UsernsMode")
-# Those that the engine and Compose write by themselves, and ours.
+# These label prefixes belong to Citadelle, Compose and the engine.
 KNOWN_LABELS = ("fr.citadelle.", "com.docker.compose.", podman.BUILDER_LABEL)
 
 
 class Mount(NamedTuple):
-    """``source`` is a volume's name, or a path."""
+    """A container's mount, whose ``source`` is a volume's name or a host path."""
 
     kind: str
     source: str
@@ -25,10 +25,10 @@ class Mount(NamedTuple):
 
 @dataclass(frozen=True)
 class Confinement:
-    """What a container was created with.
+    """The security settings that a container was created with.
 
-    ``unmasked`` names the protections of /proc that are off; ``borrows``, it mounts a directory of
-    the machine or the volumes of another container; ``sources`` are all that its mounts name.
+    ``unmasked`` names the protections of /proc that are off. ``borrows`` is true if it mounts a
+    host directory or another container's volumes. ``sources`` lists the sources of all its mounts.
     """
 
     container: Container
@@ -59,7 +59,7 @@ class Confinement:
 
 
 def find(*names: str) -> list[Confinement]:
-    """Return that of the containers that exist."""
+    """Return the confinement of each named container that exists."""
     rows = zip(names, api.inspect("container", *names, missing_ok=True), strict=True)
     found = [parse(row, hosts.where(name)) for name, row in rows if row]
     return [
@@ -69,13 +69,13 @@ def find(*names: str) -> list[Confinement]:
 
 
 def parse(found: api.Json, machine: Machine = HERE) -> Confinement:
-    """Return what Docker's `inspect` says."""
+    """Build a Confinement from the JSON of Docker's `inspect`."""
     host, config, log = found["HostConfig"], found["Config"], found["HostConfig"]["LogConfig"]
     mounts = [
         Mount(m["Type"], m.get("Name") or m["Source"], m["Destination"], m["RW"])
         for m in found["Mounts"]
     ]
-    # Newer versions of Compose ask for named volumes as binds: name:place:mode.
+    # Newer versions of Compose list named volumes among the binds, as name:target:mode.
     binds, named = host["Binds"] or [], {(m.source, m.place) for m in mounts if m.kind == "volume"}
     return Confinement(
         container=containers.parse(found, machine),
@@ -113,15 +113,15 @@ def parse(found: api.Json, machine: Machine = HERE) -> Confinement:
 
 
 def _of_podman(seen: Confinement) -> Confinement:
-    """Read in Podman's own description what its compatible one loses."""
+    """Correct a Confinement with the details that only Podman's native API reports."""
     container = seen.container
     found = api.call(hosts.where(container.name), f"{api.LIBPOD}/containers/{container.id}/json")
     host = found["HostConfig"]
-    # It says « bridge » of any such network, and names its default one « podman ».
+    # Podman reports the mode "bridge" for any bridge network, and calls its default one "podman".
     own = seen.network_mode == "bridge" and "podman" not in container.addresses
     return replace(
         seen,
-        # The whole bounding set: it lists only differences from its default as added or dropped.
+        # Use the whole bounding set, as CapAdd and CapDrop list only differences from the default.
         drops_all=True,
         capabilities=_capabilities(found["BoundingCaps"]),
         unmasked=("MaskedPaths",) if any(one.startswith("unmask") for one in seen.options) else (),

@@ -1,4 +1,4 @@
-"""What an engine says of itself, and whether a cluster can run on it."""
+"""Read an engine's version and features, and check that a cluster can run on it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from citadelle.clients.engine import api, cli, hosts
 from citadelle.model.topology.machine import HERE, Machine
 
 DOCKER, PODMAN = "Docker", "Podman"
-# The oldest that this project has been run on.
+# These are the oldest versions that the project has been run on.
 OLDEST = {DOCKER: (20, 10), PODMAN: (5, 4)}
 SECONDS = 30
 INSTALL = "« sudo scripts/install_local_tools.sh --engine »"
@@ -20,7 +20,7 @@ INSTALL = "« sudo scripts/install_local_tools.sh --engine »"
 
 @dataclass(frozen=True)
 class Info:
-    """``limits``: it bounds memory and processes; ``remaps``: it shifts user identifiers."""
+    """An engine's features. ``limits`` means memory and PID limits, ``remaps`` userns-remap."""
 
     product: str
     version: str
@@ -34,7 +34,7 @@ class Info:
 
 
 def info(machine: Machine = HERE, seconds: float = SECONDS) -> Info:
-    """Ask an engine; CitadelleError when it does not answer."""
+    """Return an engine's features. Raise CitadelleError if it does not answer."""
     found = api.call(machine, "/info", seconds=seconds)
     options = {one.split(",")[0].removeprefix("name=") for one in found["SecurityOptions"] or ()}
     product = PODMAN if "BuildahVersion" in found else DOCKER
@@ -48,7 +48,7 @@ def info(machine: Machine = HERE, seconds: float = SECONDS) -> Info:
 
 @cache
 def has_selinux(machine: Machine) -> bool:
-    """Tell whether an engine labels its containers."""
+    """Tell whether an engine applies SELinux labels to its containers."""
     return info(machine).selinux
 
 
@@ -70,7 +70,7 @@ def refusals(found: Info, machine: Machine) -> Iterator[str]:
 
 
 def require() -> None:
-    """Raise CitadelleError unless this machine has an engine that will do, and Compose v2."""
+    """Raise CitadelleError unless this machine has a suitable engine and Compose v2."""
     cli.client()
     try:
         found = info()

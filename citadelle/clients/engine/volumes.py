@@ -1,4 +1,4 @@
-"""Volumes, in the engine's own storage or standing for a directory of the machine."""
+"""Manage volumes, which are in the engine's storage or bind-mounted from a host directory."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from citadelle.clients.engine import api, cli, hosts, podman
 from citadelle.model.topology.machine import LocatedName, Machine
 
-# To delete the files of terabytes.
+# Deleting terabytes of files can take this long.
 REMOVE_SECONDS = 24 * 3600
 
 
 @dataclass(frozen=True)
 class Volume:
-    """``labels`` are ours, ``options`` its driver's; its files are at ``mountpoint``."""
+    """A volume, with its Citadelle ``labels``, driver ``options`` and host ``mountpoint``."""
 
     name: str
     labels: Mapping[str, str]
@@ -31,7 +31,7 @@ def _parse(row: api.Json, machine: Machine) -> Volume:
 
 
 def find(machine: Machine, **labels: str) -> list[Volume]:
-    """Return those of a machine that carry these labels."""
+    """Return the volumes of a machine that carry these labels."""
     return [_parse(row, machine) for row in api.listed("volume", machine, labels)]
 
 
@@ -41,14 +41,14 @@ def get(name: str) -> Volume:
 
 
 def bind(directory: str) -> dict[str, str]:
-    """Return the options of a volume that stands for a directory of the machine."""
+    """Return the options of a volume that bind-mounts a host directory."""
     return {"type": "none", "o": "bind", "device": directory} if directory else {}
 
 
 def create(
     name: str, labels: Mapping[str, str], directory: str = "", owner: tuple[int, int] = (0, 0)
 ) -> None:
-    """Define a volume, unless it exists; Docker takes its ``owner`` from the image."""
+    """Create a volume unless it exists. Docker ignores ``owner`` and takes it from the image."""
     options = bind(directory)
     if hosts.is_podman(hosts.where(name)):
         options = podman.with_owner(options, *owner)
@@ -56,8 +56,8 @@ def create(
 
 
 def remove(*names: str) -> None:
-    """Remove those that exist, unless a container mounts them; a directory keeps its files."""
-    # Given a name that it has not, Podman removes the volume whose name starts with it.
+    """Remove the volumes that exist and are unused. A bind-mounted directory keeps its files."""
+    # Given an unknown name, Podman would remove the volume whose name starts with it.
     known = hosts.each(hosts.grouped(names), lambda machine: {one.name for one in find(machine)})
     if present := [name for name in names if name in known[hosts.where(name)]]:
         cli.docker("volume", "rm", "--force", *present, seconds=REMOVE_SECONDS)

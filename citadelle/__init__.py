@@ -1,5 +1,5 @@
-"""Citadelle: an ultra-secure, highly available PostgreSQL cluster that proves its promises.
+"""Citadelle deploys a secure, highly available PostgreSQL cluster and tests its guarantees.
 
-Its rooms lean on each other in one direction; pyproject.toml has the contract, and
-docs/architecture.md says what is in each.
+The subpackages are layers. pyproject.toml enforces their import order, and CONTRIBUTING.md says
+what each one holds.
 """

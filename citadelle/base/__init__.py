@@ -1,0 +1,1 @@
+"""Shared utilities: errors, files, locks, signals, console output and HTML reports."""

@@ -1,4 +1,4 @@
-"""Which commit the project's files come from; hatch_build.py runs this without the package."""
+"""Find the project's git commit. hatch_build.py runs this file alone, without the package."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-# Left by hatch_build.py in a wheel, and by scripts/airgap-install where it installs.
+# hatch_build.py writes the first file into a wheel; scripts/airgap-install writes the second.
 STAMP, BUNDLE_MARK = ".citadelle-commit.json", ".citadelle-bundle.json"
 DIRTY = "-dirty"
 _GIT_SECONDS = 10
 
 
 def of(root: Path) -> str | None:
-    """Return it, followed by ``DIRTY`` if git sees changed files; None when nothing tells."""
+    """Return the commit of ``root``, with ``DIRTY`` if tracked files changed; None if unknown."""
     for name in (STAMP, BUNDLE_MARK):
         with suppress(OSError, ValueError, KeyError, TypeError):
             return str(json.loads((root / name).read_bytes())["commit"])
-    if (root / ".git").exists():  # else git would answer for a repository further up
+    if (root / ".git").exists():  # otherwise git would use a parent directory's repository
         with suppress(OSError, subprocess.SubprocessError):
             changed = _git(root, "status", "--porcelain", "--untracked-files=no")
             return _git(root, "rev-parse", "HEAD") + (DIRTY if changed else "")
@@ -27,7 +27,7 @@ def of(root: Path) -> str | None:
 
 
 def short(commit: str) -> str:
-    """Return it with seven digits."""
+    """Abbreviate a commit hash to seven digits."""
     return re.sub(r"([0-9a-f]{7})[0-9a-f]+", r"\1", commit)
 
 

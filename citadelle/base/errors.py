@@ -1,4 +1,4 @@
-"""The one error that an operator sees: what, where, what to do next."""
+"""Define the exception that is shown to the operator as a message, without a traceback."""
 
 
 class CitadelleError(Exception):

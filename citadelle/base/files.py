@@ -1,4 +1,4 @@
-"""Files: never half written, whatever happens to the machine, and known by their digest."""
+"""Write files atomically, and read their mode and digest."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 
 
 def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
-    """Write a file beside its place, then rename it over (POSIX ``rename`` is atomic).
+    """Write a temporary file beside ``path``, then rename it (POSIX ``rename`` is atomic).
 
-    The temporary name is fixed, so that a killed run leaves at most one. Its folder is made if need
-    be.
+    The temporary name is fixed, so a killed run leaves at most one such file. Missing parent
+    directories are created.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f"{path.name}.partial")
@@ -22,7 +22,7 @@ def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
         with os.fdopen(handle, "wb") as stream:
             stream.write(data)
             stream.flush()
-            os.fsync(stream.fileno())  # renamed before its data is on disk, it could be empty
+            os.fsync(stream.fileno())  # without it, a crash could leave the renamed file empty
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)

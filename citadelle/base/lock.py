@@ -1,4 +1,4 @@
-"""One command at a time where two would write the same files."""
+"""Lock a file so that two commands do not write the same files at once."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from citadelle.base.errors import CitadelleError
 
 @contextmanager
 def held(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
-    """Hold a file's lock while the body lasts; the kernel gives it back if this process dies.
+    """Hold an exclusive lock on a file; the kernel releases it if this process dies.
 
     Raises:
-        CitadelleError: when somebody else holds it, saying who, unless ``wait``.
+        CitadelleError: if another process holds it and ``wait`` is false; the message names it.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a+", encoding="utf-8") as file:
@@ -30,7 +30,7 @@ def held(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
             ) from None
         now = datetime.now().astimezone()
         who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}\n"
-        # The lock is held all the same; what makes room on a full disk must not fail here.
+        # Recording the owner is optional: a command that frees a full disk must not fail here.
         with suppress(OSError):
             file.truncate(0)
             os.write(file.fileno(), who.encode())

@@ -1,24 +1,24 @@
-"""Numbers as French readers write them."""
+"""Format numbers, sizes and durations in the French style."""
 
 from __future__ import annotations
 
 MINUTE = 60
 HOUR = 3600
-# From here on a noun is plural.
+# In French, a noun is plural from two on.
 PLURAL = 2
-# Below, a decimal says something.
+# `amount` shows decimals only below this value.
 SMALL = 100
 KILO = 1000
 UNITS = ("o", "ko", "Mo", "Go", "To")
 
 
 def count(number: float) -> str:
-    """Return a whole number, its thousands apart (narrow no-break space)."""
+    """Format a whole number, with a narrow no-break space as the thousands separator."""
     return f"{number:,.0f}".replace(",", "\u202f")
 
 
 def amount(number: float | None) -> str:
-    """Return a measure with as many decimals as it deserves; a dash when there is none."""
+    """Format a measurement with two decimals below 1 and one below 100; None gives a dash."""
     if number is None:
         return "–"
     if number >= SMALL:
@@ -27,7 +27,7 @@ def amount(number: float | None) -> str:
 
 
 def size(octets: float) -> str:
-    """Return a number of bytes as people read it."""
+    """Format a number of bytes with a decimal unit (ko, Mo, Go, To)."""
     power = next(
         (p for p in range(len(UNITS)) if round(octets / KILO**p, 1) < KILO), len(UNITS) - 1
     )
@@ -48,7 +48,7 @@ def decimal(value: float, places: int = 1) -> str:
 
 
 def quantity(number: float, noun: str) -> str:
-    """Return a number and its noun, adjectives included: « s » from two on, as French has it."""
+    """Format a number with its noun and adjectives, which take an « s » from two on."""
     words = noun.split()
     if number >= PLURAL:
         words = [word if word.endswith(("s", "x", "z")) else f"{word}s" for word in words]

@@ -1,4 +1,4 @@
-"""The HTML reports: one look, nothing fetched, printable; and the index that links them.
+"""Render and write the self-contained, printable HTML reports, and their index.
 
 Each page extends ``page.html.j2``, which lies beside this module, and fills its blocks.
 """
@@ -21,15 +21,15 @@ from citadelle.base.workspace import PACKAGE, SITE
 
 REPORTS = SITE / "reports"
 INDEX = "index.html"
-# What a page says of itself in its head, for the index.
+# Each report describes itself in these meta tags, which the index reads.
 META = re.compile(r'<meta name="citadelle-([a-z]+)" content="([^"]*)">')
 
 
 @dataclass(frozen=True)
 class Head:
-    """What stands first on a page: ``verdict`` is a sentence (French), ``kept`` whether it is good.
+    """A report's heading: ``verdict`` is a French sentence, ``kept`` is true for a success.
 
-    A measurement has no verdict: None.
+    ``kept`` is None for a measurement, which neither passes nor fails.
     """
 
     title: str
@@ -55,14 +55,14 @@ def _environment() -> Environment:
 
 
 def render(template: str, head: Head, **values: object) -> str:
-    """Return a page; ``template`` is a path below ``citadelle/``."""
+    """Render a report; ``template`` is a path relative to ``citadelle/``."""
     return program.named(_environment().get_template(template).render(head=head, **values))
 
 
 def write(folder: Path, stem: str, page: str, content: object) -> Path:
-    """Write a report for people and for programs, bring the index up to date, return the page."""
+    """Write a report as HTML and as JSON, update the index, and return the HTML file's path."""
     folder.mkdir(parents=True, exist_ok=True)
-    if isinstance(content, dict):  # a list stays one: scripts read it
+    if isinstance(content, dict):  # a list must stay a list: scripts read it
         content = content | release.as_json()
     text = json.dumps(content, ensure_ascii=False, indent=2, allow_nan=False, default=str)
     files.replace(folder / f"{stem}.json", f"{text}\n".encode())
@@ -82,7 +82,7 @@ def keep(page: Path, stem: str) -> Path:
 
 
 def forget(folder: Path, stem: str) -> None:
-    """Remove a report: what another run wrote proves nothing of the one that begins."""
+    """Delete a report, so that an earlier run's result is not taken for the new run's."""
     for suffix in ("html", "json"):
         (folder / f"{stem}.{suffix}").unlink(missing_ok=True)
 
@@ -91,9 +91,9 @@ def index(folder: Path) -> None:
     """Write the page that links every report of a folder, the latest first."""
     found: list[dict[str, str]] = []
     for path in folder.glob("*.html"):
-        said = {name: html.unescape(text) for name, text in META.findall(path.read_text("utf-8"))}
-        if said:
-            found.append({**said, "file": path.name})
+        meta = {name: html.unescape(text) for name, text in META.findall(path.read_text("utf-8"))}
+        if meta:
+            found.append({**meta, "file": path.name})
     found.sort(key=lambda row: row["date"], reverse=True)
     page = _environment().get_template("base/index.html.j2").render(reports=found)
     files.replace(folder / INDEX, page.encode())

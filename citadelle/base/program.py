@@ -1,4 +1,4 @@
-"""Messages are written for a checkout, « invoke up »; they are shown for the program that runs."""
+"""Adapt the commands quoted in messages (« invoke up ») to the program that is running."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from citadelle.base.workspace import ROOT
 
 INVOKE = "invoke"
 _ENGINE = f"« sudo bash {shlex.quote(str(ROOT / 'scripts' / 'install_local_tools.sh'))} --engine »"
-# What an operator without a checkout has instead.
+# These patterns replace advice that only applies to a git checkout.
 _WITHOUT_CHECKOUT = {
     r"« (?:\./bootstrap|scripts/install_local_tools\.sh --engine) »": _ENGINE,
     r"\bclone neuf\b": "dossier neuf",
@@ -19,7 +19,7 @@ _replacements: dict[str, str] = {}
 
 
 def call(name: str, commands: Iterable[str]) -> None:
-    """Say from now on ``name`` before these commands and options; elsewhere « invoke » is text."""
+    """Set the program name that replaces « invoke » before the given commands and options."""
     _replacements.clear()
     if name != INVOKE:
         words = "|".join(map(re.escape, commands))
@@ -28,7 +28,7 @@ def call(name: str, commands: Iterable[str]) -> None:
 
 
 def named(text: str) -> str:
-    """Return a message with the commands that this operator can type."""
+    """Rewrite the commands in a message so that this operator can type them."""
     for pattern, words in _replacements.items():
         text = re.sub(pattern, words.replace("\\", r"\\"), text)
     return text

@@ -1,4 +1,4 @@
-"""What the operator sees while something takes time: what is done, and for how long."""
+"""Print to the console, show the progress of steps, and wait for conditions with a timeout."""
 
 from __future__ import annotations
 
@@ -22,42 +22,42 @@ from citadelle.base.numbers import decimal
 
 
 class _Console(Console):
-    """Every text goes through ``render_str``, a table's cells too, before it is wrapped."""
+    """A console that rewrites the commands in every text, table cells too, before wrapping it."""
 
     def render_str(self, text: str, **options: Any) -> Text:  # noqa: ANN401  # Rich's own
         return super().render_str(program.named(text), **options)
 
 
 console = _Console(highlight=False)
-# How often a condition is looked at again, in seconds.
+# A condition is polled at this interval, in seconds.
 POLL_SECONDS = 0.5
-# How long what is asked may fail to answer before the wait is given up: a container that is being
-# replaced, a line that stutters.
+# A condition may keep raising errors for this long before the wait fails: a container may be
+# restarting, or the network may drop briefly.
 HICCUP_SECONDS = 5.0
-# How often, within its deadline, `wait_progressing` looks for progress: it slows what it waits for.
+# `wait_progressing` calls ``marks`` only this many times per timeout, as it slows the work down.
 MARK_LOOKS = 6
-# Between two lines of progress where there is no terminal.
+# Without a terminal, at most one progress line is printed in this interval.
 LOGGED_SECONDS = 15.0
 
-# Python takes them for what does not print; the second parts thousands (base/numbers.py).
+# `str.isprintable` rejects these blanks; the second is the thousands separator (base/numbers.py).
 BLANKS = "\t\u202f\xa0"
 
 
 def printable(text: str) -> str:
-    """Spell out what does not print, as ESC and line breaks: the text then drives no terminal.
+    """Escape unprintable characters, such as ESC and line breaks, that could drive a terminal.
 
-    As JSON does (RFC 8259, 7), so that JSON stays the same JSON.
+    The escapes are JSON's (RFC 8259, 7), so a JSON text keeps its meaning.
     """
     return "".join(c if c.isprintable() or c in BLANKS else json.dumps(c)[1:-1] for c in text)
 
 
 def plain(text: str) -> str:
-    """Return somebody else's text for `console`: no markup, and nothing that drives a terminal."""
+    """Escape untrusted text for `console`: it then has no markup and no control sequences."""
     return escape("\n".join(map(printable, text.splitlines())))
 
 
 def table(title: str, *columns: str, numbers: tuple[str, ...] = ()) -> Table:
-    """Return an empty table in the house style, narrow enough for 80 columns."""
+    """Return an empty table in the project's style, narrow enough for 80 columns."""
     grid = Table(
         title=title, title_justify="left", box=box.SIMPLE, padding=(0, 1, 0, 0), pad_edge=False
     )
@@ -81,7 +81,8 @@ class Steps:
     def step(self, title: str) -> Iterator[Callable[[str], None]]:
         """Show the title while the body runs, then its duration.
 
-        What the body tells it, as how far it is, stands behind the title; in a log, now and then.
+        The body gets a callback for progress text, which is shown after the title on a terminal,
+        and printed every LOGGED_SECONDS otherwise.
         """
         start = time.monotonic()
         try:
@@ -101,13 +102,13 @@ class Steps:
 def _logger() -> Callable[[str], None]:
     due = time.monotonic() + LOGGED_SECONDS
 
-    def tell(text: str) -> None:
+    def report(text: str) -> None:
         nonlocal due
         if text and time.monotonic() > due:
             due = time.monotonic() + LOGGED_SECONDS
             console.print(f"    {text}")
 
-    return tell
+    return report
 
 
 def wait_advancing(
@@ -133,9 +134,9 @@ def wait_progressing(
     seconds: float,
     advice: str = "",
 ) -> None:
-    """Wait as `wait_until` does, and as long again each time that ``marks`` has a new one.
+    """Wait as `wait_until` does, but restart the timeout whenever ``marks`` returns a new value.
 
-    So does a new state; not one that differs by a number, which may be a duration.
+    A new state also restarts it, unless it differs only by a number, which may be a duration.
     """
     seen: set[str] = set()
     due = time.monotonic() + seconds / MARK_LOOKS
@@ -164,13 +165,13 @@ def wait_until(
     *,
     poll: float | None = None,
 ) -> None:
-    """Wait until ``condition`` returns None; it returns what is still missing otherwise.
+    """Wait until ``condition`` returns None; until then, it returns what is still missing.
 
-    It is asked every ``poll`` seconds: POLL_SECONDS, or less where clients are waiting.
+    It is called every ``poll`` seconds: POLL_SECONDS by default, less when clients are waiting.
 
     Raises:
-        CitadelleError: after ``seconds``, with the last state seen; the condition's own once it
-            has failed for HICCUP_SECONDS.
+        CitadelleError: after ``seconds``, with the last state seen; or the condition's own error,
+            once it has failed for ERROR_GRACE_SECONDS.
     """
     answered = time.monotonic()
     deadline = answered + seconds

@@ -1,4 +1,4 @@
-"""Which Citadelle this is: the version of pyproject.toml, and the commit."""
+"""Identify this release of Citadelle by the version in pyproject.toml and the git commit."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ class Release:
 
 @cache
 def current() -> Release:
-    """Return that of the running tool."""
+    """Return the release of the running program."""
     return Release(workspace.version(), commit.of(workspace.ROOT))
 
 
 def as_json() -> dict[str, dict[str, str | None]]:
-    """Return the key that names it in a JSON document."""
+    """Return the entry that identifies this release in a JSON document."""
     return {"citadelle": {**vars(current())}}

@@ -1,4 +1,4 @@
-"""Ctrl-C, a polite kill, a closed terminal: for what must be undone or ended in any case."""
+"""Handle SIGINT, SIGTERM and SIGHUP so that cleanup code always runs to its end."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-# A polite kill, the end of an SSH session. Whoever had them ignored (nohup) keeps that.
+# These come from `kill` and from a closed SSH session. One that is ignored (nohup) stays so.
 ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 SIGNALS = (signal.SIGINT, *ENDINGS)
 
 
 @contextmanager
 def uninterrupted() -> Iterator[None]:
-    """Let no interruption but SIGKILL cut short what must be done whatever happens."""
+    """Ignore SIGINT, SIGTERM and SIGHUP while the body runs."""
     kept = {n: signal.signal(n, signal.SIG_IGN) for n in SIGNALS}
     try:
         yield
@@ -25,7 +25,7 @@ def uninterrupted() -> Iterator[None]:
 
 @contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
-    """Make a polite kill of the task undo what it must, like Ctrl-C does."""
+    """Raise KeyboardInterrupt on SIGTERM and SIGHUP, so that a task cleans up as on Ctrl-C."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise KeyboardInterrupt

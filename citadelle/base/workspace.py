@@ -1,4 +1,4 @@
-"""Where things lie on the operator's disk: the project's files, and the home of one cluster.
+"""Locate the project's files, and the home directory of one cluster, on the operator's disk.
 
 A home holds one cluster's ``.env`` and ``machines.yml``, and its ``build/`` (certificates,
 rendered files). The default home is the checkout, or the current folder for the installed package;
@@ -17,13 +17,13 @@ HOME_VARIABLE = "CITADELLE_HOME"
 PACKAGE = Path(__file__).resolve().parents[1]
 # A wheel carries the rest of the repository inside the package (pyproject.toml).
 INSTALLED = (PACKAGE / "_project").is_dir()
-# The project's own files, config/, docker/, scripts/...: only ever read.
+# The project's own files (config/, docker/, scripts/...) are here; they are never written.
 ROOT = PACKAGE / "_project" if INSTALLED else PACKAGE.parent
-# Where reports, bundles and caches are written; the homes of one checkout share them.
+# Reports, bundles and caches are written here; all the homes of one checkout share it.
 SITE = Path(os.environ.get(HOME_VARIABLE) or ".").resolve() if INSTALLED else ROOT
-# Set when the tests may break the cluster of that home: it was made for them.
+# This is set when the home's cluster was created for the tests, which may then break it.
 DISPOSABLE_VARIABLE = "CITADELLE_DISPOSABLE"
-# Who started what: a label on every object. CI marks its own (`.ci/run`) to find them again.
+# This labels every engine object with its creator. CI (`.ci/run`) finds its own objects by it.
 ORIGIN_VARIABLE = "CITADELLE_ORIGIN"
 
 
@@ -35,27 +35,27 @@ class Home:
 
     @property
     def env_file(self) -> Path:
-        """The only place of parameters and secrets."""
+        """The file that holds all settings and secrets."""
         return self.path / ".env"
 
     @property
     def machines(self) -> Path:
-        """The only place of machines and nodes."""
+        """The inventory of machines and nodes."""
         return self.path / "machines.yml"
 
     @property
     def databases(self) -> Path:
-        """The applications' databases and roles; optional."""
+        """The optional file that declares the applications' databases and roles."""
         return self.path / "databases.yml"
 
     @property
     def build(self) -> Path:
-        """Everything generated for this cluster."""
+        """The directory of everything generated for this cluster."""
         return self.path / "build"
 
     @property
     def compose_env(self) -> Path:
-        """The values in compose.yaml, beside it, as of the last `up`; no secret in it."""
+        """The variables of compose.yaml as of the last `up`; it holds no secret."""
         return self.build / "compose.env"
 
     @property
@@ -65,7 +65,7 @@ class Home:
 
     @property
     def applied_version(self) -> Path:
-        """The version of Citadelle that last applied them, for when etcd cannot say."""
+        """The version of Citadelle that last applied them, used when etcd is unavailable."""
         return self.build / "version-appliquee"
 
     @property
@@ -75,57 +75,57 @@ class Home:
 
     @property
     def lock(self) -> Path:
-        """Held by the command that changes this cluster or its files."""
+        """The file locked by any command that changes this cluster or its files."""
         return self.build / "commande.lock"
 
     @property
     def location(self) -> Path:
-        """Where this folder was when the installed command last used it: a copy says so too."""
+        """The home's path when the installed command last used it; this reveals a copied home."""
         return self.build / "dossier"
 
     @property
     def debian(self) -> Path:
-        """When Debian last had nothing newer than which images."""
+        """The record of when Debian last had no update for the images, and for which ones."""
         return self.build / "debian.json"
 
     @property
     def image_days(self) -> Path:
-        """The day of the packages of each image that ran at the last `up`; only a cache."""
+        """A cache of the package date of each image that ran at the last `up`."""
         return self.build / "dates-des-images.json"
 
     @property
     def packages(self) -> Path:
-        """What each image held, by its tag, also of those that are gone."""
+        """The directory of each image's package list, by tag; it outlives the images."""
         return self.build / "paquets"
 
     @property
     def takeover(self) -> Path:
-        """The journal of a takeover by the remote site, as long as it lasts; no secret in it."""
+        """The state of a takeover by the remote site, while it lasts; it holds no secret."""
         return self.build / "secours.json"
 
     @property
     def signing_key(self) -> Path:
-        """What signs the bundles for machines without Internet."""
+        """The private key that signs air-gap bundles."""
         return self.build / "airgap" / "citadelle.key"
 
     @property
     def mirror(self) -> Path:
-        """How the second repository of backups is reached: rclone.conf, and the keys it names."""
+        """The directory of rclone.conf and its keys, which reach the second backup repository."""
         return self.build / "copie"
 
     @property
     def kept_images(self) -> Path:
-        """Which images an export or a bundle has, and where it was written."""
+        """The record of the images in an export or a bundle, and of where it was written."""
         return self.build / "images-gardees.json"
 
     @property
     def vault(self) -> Path:
-        """What the last vault held, by digest; no secret in it."""
+        """The digests of what the last exported vault held; it holds no secret."""
         return self.build / "coffre.json"
 
     @property
     def identity(self) -> Path:
-        """What identifies the cluster once its first `server` authority is gone."""
+        """The cluster's fingerprint, saved when its first `server` CA is replaced."""
         return self.pki / "identite"
 
     @property
@@ -135,12 +135,12 @@ class Home:
 
     @property
     def upgrade(self) -> Path:
-        """A change of PostgreSQL's major version, until it is kept or undone."""
+        """The state of a major upgrade of PostgreSQL, until it is confirmed or rolled back."""
         return self.build / "version.json"
 
     @property
     def pki(self) -> Path:
-        """One directory per plane, below which authorities and certificates lie."""
+        """The directory of CAs and certificates, with one subdirectory per plane."""
         return self.build / "pki"
 
 
@@ -156,5 +156,5 @@ def version(root: Path = ROOT) -> str:
 
 
 def origin() -> str:
-    """Return who starts things: ``operateur``, or what ``CITADELLE_ORIGIN`` says."""
+    """Return the creator label of engine objects: ``CITADELLE_ORIGIN``, else ``operateur``."""
     return os.environ.get(ORIGIN_VARIABLE) or "operateur"

@@ -1,13 +1,13 @@
-"""YAML that an operator typed: its errors in French, and no alias that expands without bound."""
+"""Check an operator's YAML before loading it: explain errors in French, bound alias expansion."""
 
 from __future__ import annotations
 
 import yaml
 
 LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-# What aliases may repeat in all: 500 databases that each merge a model of 50 keys.
+# Aliases may repeat this many nodes in all: enough for 500 databases that each merge 50 keys.
 REPEATED, DEPTH = 60_000, 40
-# By some words of the parser's.
+# Each key is a fragment of PyYAML's error message; the empty key is the fallback.
 REASONS = {
     "mapping values": "« : » de trop, ou ligne mal alignée ; mettez la valeur entre apostrophes",
     "expected ':'": "il manque « : » et une espace après la clé",
@@ -20,14 +20,14 @@ REASONS = {
 
 
 def problem(text: str) -> tuple[int, str] | None:
-    """Return the line and the reason, in French, for which a text must not be loaded."""
+    """Return the line and the French reason why a text must not be loaded, or None."""
     try:
         return _oversized(text)
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         line = mark.line + 1 if mark else 1
         tab = "\t" in "".join(text.splitlines()[line - 1 : line])
-        reason = next(said for words, said in REASONS.items() if words in str(error))
+        reason = next(french for words, french in REASONS.items() if words in str(error))
         return line, f"YAML illisible ({'tabulation : mettez des espaces' if tab else reason})"
 
 

@@ -1,4 +1,4 @@
-"""One database added to ``databases.yml`` or taken out; every other line stays as it is."""
+"""Add databases and roles to ``databases.yml``, or remove a database, keeping the other lines."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ BY_HAND = f"{FILE} est écrit d'une façon que cette commande ne sait pas modifi
 
 
 def add(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
-    """Declare a database, and return the cluster as it is then; see :func:`added`."""
+    """Declare a database in the file and return the updated cluster; see :func:`added`."""
     content, found = added(cluster, name, keys)
     _write(cluster, content)
     return found
@@ -38,24 +38,24 @@ def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str,
     content = _inserted(
         catalog_file.text(cluster.home.databases) or HEAD, "databases", {name: keys}
     )
-    return content, _with(cluster, catalog_file.parse(content))
+    return content, _with_catalog(cluster, catalog_file.parse(content))
 
 
 def extend(cluster: Cluster, databases: Entries, roles: Entries) -> Cluster:
-    """Declare them at once, and return the cluster as it is then; see :func:`extended`."""
+    """Declare databases and roles in the file and return the cluster; see :func:`extended`."""
     content, found = extended(cluster, databases, roles)
     _write(cluster, content)
     return found
 
 
 def extended(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str, Cluster]:
-    """Do as :func:`added` for the databases and roles that the file does not have."""
+    """Do as :func:`added` for those of the databases and roles that the file lacks."""
     content = catalog_file.text(cluster.home.databases) or HEAD
     for title, entries in (("databases", databases), ("roles", roles)):
         known = {one.name for one in getattr(cluster.settings.declared, title)}
         if new := {n: keys for n, keys in entries.items() if n.removeprefix("+") not in known}:
             content = _inserted(content, title, new)
-    return content, _with(cluster, catalog_file.parse(content))
+    return content, _with_catalog(cluster, catalog_file.parse(content))
 
 
 def _inserted(content: str, title: str, entries: Entries) -> str:
@@ -89,7 +89,7 @@ def _dumped(found: object) -> str:
 
 
 def remove(cluster: Cluster, name: str) -> Cluster:
-    """Take a database out of the file and of EXTRA_DATABASES; see :func:`removed`."""
+    """Remove a database from the file and from EXTRA_DATABASES; see :func:`removed`."""
     content, found = removed(cluster, name)
     if content != catalog_file.text(cluster.home.databases):
         _write(cluster, content)
@@ -114,7 +114,7 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
         raise CitadelleError(BY_HAND.format(f"retirez « {name} »"))
     others = tuple(one for one in cluster.settings.extra_databases if one != name)
     try:
-        return "".join(lines), _with(cluster.with_settings(extra_databases=others), after)
+        return "".join(lines), _with_catalog(cluster.with_settings(extra_databases=others), after)
     except CitadelleError as error:
         raise CitadelleError(f"Sans « {name} », corrigez d'abord :\n{error}") from None
 
@@ -125,14 +125,14 @@ def _child(node: Node | None, name: str) -> tuple[Node | None, Node | None]:
 
 
 def _end(node: Node) -> int:
-    """Return the index of the line after a node; comments that follow it are not its own."""
+    """Return the index of the line after a node, leaving out the comments that follow it."""
     if isinstance(node, ScalarNode) or getattr(node, "flow_style", False):
         return int(node.end_mark.line) + bool(node.end_mark.column)
     last = node.value[-1]
     return max(map(_end, last)) if isinstance(last, tuple) else _end(last)
 
 
-def _with(cluster: Cluster, declared: Catalog) -> Cluster:
+def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
     settings = replace(cluster.settings, declared=declared)
     return replace(cluster, topology=described(settings, cluster.topology.inventory))
 

@@ -1,4 +1,4 @@
-"""One cluster: what ``.env``, ``machines.yml`` and ``databases.yml`` describe, and its home."""
+"""Load a cluster from the ``.env``, ``machines.yml`` and ``databases.yml`` of its home."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from citadelle.model.topology.inventory import Inventory
 from citadelle.model.validation import catalog_rules, inventory_rules
 
 
-def described(settings: Settings, places: Inventory) -> Topology:
-    """Return what the files say together; CitadelleError with each contradiction, one a line."""
-    topology = Topology(settings, places)
+def described(settings: Settings, inventory: Inventory) -> Topology:
+    """Build and validate the topology; raise CitadelleError with one contradiction per line."""
+    topology = Topology(settings, inventory)
     if problems := [*inventory_rules.refused(topology), *catalog_rules.refused(topology)]:
         raise CitadelleError("\n".join(problems))
     return topology
@@ -26,13 +26,13 @@ def described(settings: Settings, places: Inventory) -> Topology:
 
 @dataclass(frozen=True)
 class Cluster:
-    """One cluster: its settings and the places of its nodes, and where its files are."""
+    """A cluster: its topology (settings and inventory) and its home directory."""
 
     topology: Topology
     home: Home
 
     def with_settings(self, **changes: object) -> Cluster:
-        """Return the cluster as it is with other settings; no file changes."""
+        """Return a copy of the cluster with some settings changed; no file is written."""
         settings = dataclasses.replace(self.topology.settings, **changes)  # type: ignore[arg-type]  # as given
         return dataclasses.replace(
             self, topology=dataclasses.replace(self.topology, settings=settings)
@@ -52,7 +52,7 @@ class Cluster:
 
     @property
     def name(self) -> str:
-        """What the names of its containers, networks and volumes begin with."""
+        """The prefix of the names of its containers, networks and volumes."""
         return self.settings.cluster_name
 
     @property

@@ -1,7 +1,7 @@
-"""Issue, renew and check the certificates of the inventory.
+"""Issue, renew and check the cluster's CAs and certificates.
 
-One judgment (:mod:`citadelle.pki.checks`) decides everything: what ``invoke certs`` issues
-anew, what ``invoke certs.check`` reports and what stops ``invoke up``.
+The same checks (:mod:`citadelle.pki.checks`) decide what ``invoke certs`` reissues, what ``invoke
+certs.check`` reports and what stops ``invoke up``.
 """
 
 from __future__ import annotations
@@ -62,22 +62,22 @@ class Row:
 
 
 def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
-    """Issue what is missing, wrong or due for renewal; leave the rest alone.
+    """Issue the certificates that are missing, wrong or due for renewal; keep the others.
 
-    What another authority signed stays, be it wrong or expired.
+    A certificate signed by a foreign CA is kept, even if it is wrong or expired.
 
     Raises:
-        CitadelleError: before anything is written, if an authority cannot serve while
-            certificates of its plane are still valid.
+        CitadelleError: before anything is written, if a CA is unusable while certificates of its
+            plane are still valid.
     """
     settings = cluster.settings
     disk = checks.read(cluster, now)
     found = checks.judge(disk, settings.cert_renew_days, settings.cert_days)
     due = first_of_each(problem for problem in found if problem.kind is not Kind.OPEN)
-    # An authority that ends soon still signs: replacing it is the operator's decision. What ends
-    # with it would be no younger if it were issued again.
+    # A CA that expires soon still signs: the operator decides when to replace it. A certificate
+    # that expires with its CA would not last longer if it were reissued.
     ends = {(s.plane, s.name): s.certificate.not_valid_after_utc for s in disk.all if s.certificate}
-    for plane in _ageing(cluster.home, due, disk.now):
+    for plane in _planes_with_expiring_ca(cluster.home, due, disk.now):
         for key in [key for key in due if key[0] == plane and due[key].kind is Kind.SOON]:
             if ends[key] == ends[plane, AUTHORITY]:
                 del due[key]
@@ -98,15 +98,15 @@ def _issue(
 
 
 def ageing(cluster: Cluster, now: datetime | None = None) -> list[str]:
-    """Say what `ensure` cannot renew, and what to do (French).
+    """Return French warnings, with advice, about what `ensure` cannot renew.
 
-    Authorities that end before a certificate of today would; what the site signed, or a hand put.
+    These are CAs that expire before a new certificate would, and foreign or site certificates.
     """
     disk = checks.read(cluster, now)
     due = first_of_each(checks.judge(disk, 0, cluster.settings.cert_days))
     authorities = [
         f"{due[plane, AUTHORITY]} : « invoke rotate --authority {plane} »"
-        for plane in _ageing(cluster.home, due, disk.now)
+        for plane in _planes_with_expiring_ca(cluster.home, due, disk.now)
     ]
     return [
         *authorities,
@@ -116,7 +116,7 @@ def ageing(cluster: Cluster, now: datetime | None = None) -> list[str]:
 
 
 def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
-    """Issue every certificate of these planes anew, with another key; authorities stay."""
+    """Reissue every certificate of these planes with a new key; the CAs are kept."""
     disk = checks.read(cluster)
     leaves = [stored for stored in disk.leaves.values() if stored.plane in planes]
     due = {(leaf.plane, leaf.name): leaf.problem("renouvelé à la demande") for leaf in leaves}
@@ -134,7 +134,7 @@ def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[P
 
 
 def require(cluster: Cluster, now: datetime | None = None) -> None:
-    """Raise CitadelleError unless every certificate can serve right now."""
+    """Raise CitadelleError unless every certificate is usable right now."""
     require_own(cluster, now)
     if found := [p for p in judgment.problems(cluster, 0, now) if p.kind is not Kind.SOON]:
         advice = "« invoke certs.revert » revient à l'autorité de Citadelle."
@@ -142,7 +142,7 @@ def require(cluster: Cluster, now: datetime | None = None) -> None:
 
 
 def require_own(cluster: Cluster, now: datetime | None = None) -> None:
-    """The same, but for what the site signed."""
+    """Do as `require`, but ignore the certificates that the site's CA signed."""
     found = checks.judge(checks.read(cluster, now), 0, 0)
     if not found:
         return
@@ -157,7 +157,7 @@ def require_own(cluster: Cluster, now: datetime | None = None) -> None:
 
 
 def rows(cluster: Cluster, now: datetime | None = None) -> list[Row]:
-    """Return every readable certificate, plane by plane, its authority first, then the site's."""
+    """Return every readable certificate: by plane with its CA first, then the site's."""
     disk = checks.read(cluster, now)
     order = sorted(disk.all, key=lambda stored: PLANES.index(stored.plane))
     own = [_row(s.plane, s.name, s.certificate, disk.now) for s in order if s.certificate]
@@ -169,11 +169,11 @@ def rows(cluster: Cluster, now: datetime | None = None) -> list[Row]:
 
 
 def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
-    """Say which certificates end within CERT_RENEW_DAYS, in a sentence; None when none does.
+    """Return a French warning if certificates expire within CERT_RENEW_DAYS, else None.
 
-    What a component shows is what was last delivered: never younger than what lies here.
+    It reads the local files; a component serves what was last delivered, which is never newer.
     """
-    own = (row for row in rows(cluster, now) if row.plane in PLANES)  # the site's: see `ageing`
+    own = (row for row in rows(cluster, now) if row.plane in PLANES)  # the site's are checked apart
     ending = [row for row in own if row.days_left < cluster.settings.cert_renew_days]
     if not ending:
         return None
@@ -186,7 +186,7 @@ def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
 
 
 def ends(cluster: Cluster) -> dict[str, int]:
-    """Return when the first certificate of each plane ends, in seconds since 1970."""
+    """Return the earliest expiry in each plane and site folder, as a Unix timestamp."""
     wanted = {(c.plane, c.name) for c in certificates(cluster.topology)}
     return {
         plane: min(
@@ -199,19 +199,19 @@ def ends(cluster: Cluster) -> dict[str, int]:
 
 
 def fingerprint(home: Home) -> str:
-    """Return what identifies this cluster: the first ``server`` authority that it had."""
+    """Return the cluster's identity: the fingerprint of its first ``server`` CA."""
     if home.identity.is_file():
         return home.identity.read_text(encoding="ascii")
     return _authority(home, "server")
 
 
 def trusts(home: Home, plane: str, authority: str) -> bool:
-    """Tell whether a plane trusts an authority, told by its digest."""
+    """Tell whether a plane trusts the CA that has this fingerprint."""
     return authority in map(_digest, store.trusted(home, plane))
 
 
 def authorities(home: Home) -> dict[str, str]:
-    """Return what identifies the authority of each plane, by plane."""
+    """Return the fingerprint of each plane's CA."""
     return {plane: _authority(home, plane) for plane in PLANES}
 
 
@@ -246,27 +246,29 @@ def _shortened(names: list[str]) -> str:
 
 
 def _refuse_to_orphan(home: Home, authorities: list[Problem], now: datetime) -> None:
-    """Raise CitadelleError if an authority to create anew has valid certificates."""
+    """Raise CitadelleError if a CA that must be recreated still has valid certificates."""
     refusals = [
-        _refusal(home, problem, alive)
+        _refusal(home, problem, unexpired)
         for problem in authorities
-        if (alive := _alive(home, problem.plane, now))
+        if (unexpired := _unexpired(home, problem.plane, now))
     ]
     if refusals:
         raise CitadelleError("\n".join([*refusals, "Rien n'a été écrit."]))
 
 
-def _ageing(home: Home, due: dict[tuple[str, str], Problem], now: datetime) -> list[str]:
-    """Return the planes whose authority ends soon while it has valid certificates."""
+def _planes_with_expiring_ca(
+    home: Home, due: dict[tuple[str, str], Problem], now: datetime
+) -> list[str]:
+    """Return the planes whose CA expires soon and still has valid certificates."""
     return [
         plane
         for (plane, name), problem in due.items()
-        if name == AUTHORITY and problem.kind is Kind.SOON and _alive(home, plane, now)
+        if name == AUTHORITY and problem.kind is Kind.SOON and _unexpired(home, plane, now)
     ]
 
 
-def _alive(home: Home, plane: str, now: datetime) -> list[str]:
-    """Return the names of the unexpired certificates of a plane, in the inventory or not."""
+def _unexpired(home: Home, plane: str, now: datetime) -> list[str]:
+    """Return the names of a plane's unexpired certificates, even those without a spec."""
     return [
         name
         for name, certificate in store.certificates(home, plane)
@@ -274,8 +276,10 @@ def _alive(home: Home, plane: str, now: datetime) -> list[str]:
     ]
 
 
-def _refusal(home: Home, problem: Problem, alive: list[str]) -> str:
-    valid = f"alors que des certificats de cette autorité sont encore valides ({_shortened(alive)})"
+def _refusal(home: Home, problem: Problem, unexpired: list[str]) -> str:
+    valid = (
+        f"alors que des certificats de cette autorité sont encore valides ({_shortened(unexpired)})"
+    )
     if problem.plane == "server":  # the cluster's identity
         return f"{problem}, {valid} : restaurez ce fichier."
     return (

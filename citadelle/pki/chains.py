@@ -1,4 +1,4 @@
-"""Certificates that another authority made: their formats, their chain, OpenSSL's verdict."""
+"""Parse certificates from other CAs, build their chains, and verify them with OpenSSL."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from citadelle.pki import policy
 
-# A certificate, then those that signed it, up to a root.
+# A chain is a certificate followed by its issuers, up to a root.
 Chain = tuple[x509.Certificate, ...]
 Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
-# Windows labels a PKCS #7 file CERTIFICATE too: what a block holds is told by its content.
+# Windows also labels a PKCS #7 block CERTIFICATE, so a block is identified by its content.
 BLOCK = re.compile(
     rb"-----BEGIN (?:X509 )?(?:CERTIFICATE|PKCS7|CMS)-----(.*?)-----END ", flags=re.DOTALL
 )
 NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not name
-# Of the same header, X509_V_ERR_…; other verdicts stay in OpenSSL's words.
+# These are X509_V_ERR_… codes from the same header; other errors keep OpenSSL's wording.
 VERDICTS = {
     25: "une autorité de la chaîne ne peut pas en signer d'autres (pathlen)",
     26: "un usage (EKU, keyUsage) de la chaîne exclut un serveur TLS",
@@ -44,7 +44,7 @@ def parse(data: bytes) -> list[x509.Certificate]:
     blocks = [base64.b64decode(block) for block in BLOCK.findall(data)] or [data]
     try:
         found = [certificate for block in blocks for certificate in _der(block)]
-        for one in found:  # decoded when asked for: here, a failure has a place to go
+        for one in found:  # these are decoded lazily: force any error here, where it is handled
             _ = one.subject, one.issuer, one.extensions, one.public_key()
     except (TypeError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.InvalidVersion) as error:
         raise ValueError(str(error)) from error
@@ -54,34 +54,34 @@ def parse(data: bytes) -> list[x509.Certificate]:
 def _der(block: bytes) -> list[x509.Certificate]:
     with contextlib.suppress(ValueError):
         return [x509.load_der_x509_certificate(block)]
-    with warnings.catch_warnings(action="ignore"):  # that a set is not sorted, as is common
+    with warnings.catch_warnings(action="ignore"):  # it warns of unsorted sets, which are common
         return pkcs7.load_der_pkcs7_certificates(block)
 
 
 def pem(certificates: Iterable[x509.Certificate]) -> bytes:
-    """Return them as one file."""
+    """Return the certificates as one PEM file."""
     return b"".join(one.public_bytes(Encoding.PEM) for one in certificates)
 
 
 def key_digest(key: CertificatePublicKeyTypes) -> str:
-    """Return what names a public key."""
+    """Return a short digest that identifies a public key."""
     der = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(der).hexdigest()[:16]
 
 
 def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
-    """Return one of its extensions, if it has it."""
+    """Return a certificate's extension of this type, or None."""
     return next((e.value for e in certificate.extensions if isinstance(e.value, kind)), None)
 
 
 def is_authority(certificate: x509.Certificate) -> bool:
-    """Tell whether it may sign certificates."""
+    """Tell whether this is a CA certificate."""
     constraints = extension(certificate, x509.BasicConstraints)
     return bool(constraints and constraints.ca)
 
 
 def is_root(certificate: x509.Certificate) -> bool:
-    """Tell whether it names itself as its signer; nobody checks a root's own signature."""
+    """Tell whether it is self-issued; clients do not verify a root's own signature either."""
     own = extension(certificate, x509.SubjectKeyIdentifier)
     signer = extension(certificate, x509.AuthorityKeyIdentifier)
     other_key = own and signer and signer.key_identifier not in (None, own.digest)
@@ -89,9 +89,9 @@ def is_root(certificate: x509.Certificate) -> bool:
 
 
 def build(chain: Chain, pool: Sequence[x509.Certificate]) -> Chain:
-    """Return the chain continued up to a root, else as far as the pool goes.
+    """Extend the chain from the pool up to a root, or as far as the pool allows.
 
-    Of several certificates of one signer, the one that lasts longest is tried first.
+    If an issuer has several certificates, the one that expires last is tried first.
     """
     if is_root(chain[-1]):
         return chain
@@ -102,9 +102,9 @@ def build(chain: Chain, pool: Sequence[x509.Certificate]) -> Chain:
 
 
 def refusal(chain: Chain, key: Path, trusted: Sequence[x509.Certificate], flags: int = 0) -> str:
-    """Return, in French, why a client with these authorities refuses such a server, dates aside.
+    """Return, in French, why a client that trusts these CAs refuses the chain; else empty.
 
-    A handshake in memory, by the library that libpq and PgBouncer use; empty when it succeeds.
+    It runs an in-memory handshake with OpenSSL, as libpq and PgBouncer would, ignoring dates.
     """
     server, client = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
     client.check_hostname = False

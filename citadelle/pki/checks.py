@@ -1,4 +1,8 @@
-"""The judgment of the certificates on disk: what is missing, wrong, exposed or about to expire."""
+"""Find the certificates on disk that are missing, wrong, exposed, expiring or foreign.
+
+A foreign certificate was signed by another CA and copied by hand among Citadelle's own files. It is
+never overwritten.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from citadelle.pki.store import AUTHORITY, Kind, Problem, Stored
 
 @dataclass(frozen=True)
 class Disk:
-    """What lies on disk at one moment, read once."""
+    """The CAs and certificates on disk, read once at the time ``now``."""
 
     cluster: str
     now: datetime
@@ -26,12 +30,12 @@ class Disk:
 
     @property
     def all(self) -> tuple[Stored, ...]:
-        """Authorities, then the certificates of the inventory."""
+        """The CAs, then the leaf certificates."""
         return (*self.authorities.values(), *self.leaves.values())
 
 
 def read(cluster: Cluster, now: datetime | None = None) -> Disk:
-    """Read everything that the inventory lists; ``now`` is for tests."""
+    """Read every CA and every specified certificate; ``now`` is for tests."""
     return Disk(
         cluster.name,
         now or datetime.now(UTC),
@@ -44,12 +48,12 @@ def read(cluster: Cluster, now: datetime | None = None) -> Disk:
 
 
 def authority_name(cluster: str, plane: str) -> str:
-    """Return the CN of a plane's authority: two clusters, two planes never look alike."""
+    """Return the CN of a plane's CA, which differs between clusters and between planes."""
     return f"Citadelle {cluster} {plane}"
 
 
 def judge(disk: Disk, leaf_days: int, authority_days: int) -> list[Problem]:
-    """Return every problem, authorities first, the most telling of each certificate first.
+    """Return every problem: CAs first, and each certificate's most important problem first.
 
     A certificate that ends within the given number of days is a problem of kind SOON.
     """
@@ -60,13 +64,13 @@ def judge(disk: Disk, leaf_days: int, authority_days: int) -> list[Problem]:
     for spec, stored in disk.leaves.items():
         found += _leaf(stored, spec, disk.authorities)
         found += _dates(stored, disk.now, leaf_days)
-    # A copy over another certificate is wrong already: do not accuse the original.
+    # A file copied over another is already reported as wrong: do not blame the original too.
     wrong = {(p.plane, p.name) for p in found if p.kind is Kind.WRONG}
     return found + list(_serials(s for s in disk.all if (s.plane, s.name) not in wrong))
 
 
 def first_of_each(problems: Iterable[Problem]) -> dict[tuple[str, str], Problem]:
-    """Return the most telling problem of each certificate, by plane and name."""
+    """Return the most important problem of each certificate, by plane and name."""
     first: dict[tuple[str, str], Problem] = {}
     for problem in problems:
         first.setdefault((problem.plane, problem.name), problem)
@@ -96,7 +100,7 @@ def _chain(
         for plane, authority in authorities.items()
         if authority.certificate and policy.is_issued_by(certificate, authority.certificate)
     ]
-    # Without its authority nothing can be said here: that file's absence is reported already.
+    # The signature cannot be checked without the CA, whose absence is already reported.
     if stored.plane in signers or authorities[stored.plane].certificate is None:
         return
     signer = f"par l'autorité « {signers[0]} »" if signers else "par une inconnue"
@@ -119,7 +123,7 @@ def _dates(stored: Stored, now: datetime, days: int) -> Iterator[Problem]:
 
 
 def _serials(sound: Iterable[Stored]) -> Iterator[Problem]:
-    """Yield the certificates whose serial already names another one, whatever the plane."""
+    """Yield a problem for each certificate that repeats another's serial, in any plane."""
     first: dict[int, Stored] = {}
     for stored in sound:
         if stored.certificate is None:

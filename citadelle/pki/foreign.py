@@ -1,4 +1,4 @@
-"""Certificates that somebody put by hand among Citadelle's own: nothing writes over them."""
+"""Detect certificates of another CA that were copied among Citadelle's; they are never replaced."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.pki import chains, store
 
-# How the name of each authority that Citadelle makes begins (checks.authority_name).
+# The name of every CA that Citadelle creates starts with this (see `authority_name`).
 OURS = "Citadelle "
 
 
 def among(home: Home, wanted: Iterable[tuple[str, str]]) -> dict[tuple[str, str], str]:
-    """Return, by plane and name, what to tell of the files that another authority signed."""
+    """Return a French message, by plane and name, for each file that another CA signed."""
     return {
         (plane, name): (
             f"{store.directory(home, plane)}/{name}.crt vient d'une autre autorité ({signer}) : il "
@@ -23,17 +23,17 @@ def among(home: Home, wanted: Iterable[tuple[str, str]]) -> dict[tuple[str, str]
             "l'autorité du site, « invoke certs.request »."
         )
         for plane, name in wanted
-        if (signer := _stranger(home, plane, name))
+        if (signer := _foreign_issuer(home, plane, name))
     }
 
 
 def refuse(home: Home, wanted: Iterable[tuple[str, str]]) -> None:
-    """Raise CitadelleError when one of these files is such a one."""
+    """Raise CitadelleError if another CA signed one of these files."""
     if found := among(home, wanted):
         raise CitadelleError("\n".join([*found.values(), "Rien n'a été écrit."]))
 
 
-def _stranger(home: Home, plane: str, name: str) -> str | None:
+def _foreign_issuer(home: Home, plane: str, name: str) -> str | None:
     try:
         found = chains.parse((home.pki / plane / f"{name}.crt").read_bytes())
     except (OSError, ValueError):  # absent or damaged: nothing to keep

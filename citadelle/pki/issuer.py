@@ -1,4 +1,4 @@
-"""Writes the certificates that are due: an authority for a plane, a leaf for a container."""
+"""Issue and write the CAs and leaf certificates that are due."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Issued:
 
 @dataclass(frozen=True)
 class Issuer:
-    """Issues what is due, by plane and name."""
+    """An issuer of the certificates in ``due``, which is keyed by plane and name."""
 
     home: Home
     settings: Settings
@@ -57,7 +57,7 @@ class Issuer:
         return policy.new_leaf(spec, authority, validity, self._serial())
 
     def _serial(self) -> int:
-        """Return a serial that no certificate on disk has (RFC 5280, 4.1.2.2), and take it."""
+        """Reserve and return a serial that no certificate on disk has (RFC 5280, 4.1.2.2)."""
         while (serial := x509.random_serial_number()) in self.serials:
             continue
         self.serials.add(serial)

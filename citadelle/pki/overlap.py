@@ -1,9 +1,9 @@
-"""A plane's authority replaced while everybody works: for a time, two are trusted.
+"""Rotate a plane's CA without downtime, by trusting the old and the new one for a time.
 
-Three steps, each brought to the whole cluster before the next (citadelle/apply/rotation.py): a
-new authority is announced, then issues, then stands alone. What lies on disk says how far a plane
-is, so that whoever was interrupted goes on: ``next.*`` is the one that is announced, and ``ca.crt``
-holds every authority that is trusted, first the one that issues.
+There are three steps, each applied to the whole cluster before the next (`invoke rotate`): the new
+CA is trusted, then it issues, then the old one is retired. The files record the progress, so an
+interrupted rotation resumes: ``next.*`` is the announced CA, and ``ca.crt`` holds every trusted CA,
+the issuing one first.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from citadelle.pki.store import AUTHORITY, NEXT
 
 
 class Stage(StrEnum):
-    """Where a plane is."""
+    """The stage of a plane's CA rotation."""
 
     ALONE = "une autorité"
     ANNOUNCED = "nouvelle autorité annoncée"
@@ -37,7 +37,7 @@ class Stage(StrEnum):
 
 
 def stage(home: Home, plane: str) -> Stage:
-    """Return how far a plane's new authority is."""
+    """Return the stage that a plane's CA rotation has reached."""
     found = store.trusted(home, plane)
     if store.read(home, plane, NEXT).certificate in found:
         return Stage.ANNOUNCED
@@ -45,14 +45,14 @@ def stage(home: Home, plane: str) -> Stage:
 
 
 def unfinished(home: Home) -> Iterator[str]:
-    """Yield, in French, the authorities that are being replaced, and what goes on with it."""
+    """Yield, in French, each CA rotation in progress, with the command that resumes it."""
     for plane in PLANES:
         if (step := stage(home, plane)) is not Stage.ALONE:
             yield f"{plane} : {step} (« invoke rotate --authority {plane} » continue)"
 
 
 def announce(cluster: Cluster, plane: str) -> None:
-    """Have everybody trust a new authority too; it issues nothing yet."""
+    """Create a new CA and add it to the plane's trusted CAs; it issues nothing yet."""
     home = cluster.home
     _refuse_foreign(home, plane)
     new = store.read(home, plane, NEXT).pair
@@ -66,7 +66,7 @@ def announce(cluster: Cluster, plane: str) -> None:
 
 
 def hand_over(cluster: Cluster, plane: str) -> None:
-    """Have the new authority issue every certificate of the plane; the old one is still trusted."""
+    """Reissue every certificate of the plane from the new CA; the old one is still trusted."""
     home = cluster.home
     _refuse_foreign(home, plane)
     if judgment.lacks_next(Folder(home, plane)):
@@ -75,7 +75,7 @@ def hand_over(cluster: Cluster, plane: str) -> None:
             f"« invoke certs.request --plane {plane} », « invoke certs.import », puis relancez."
         )
     if plane == "server" and not home.identity.exists():
-        # The cluster keeps its name: objects of the engine carry it.
+        # Save the cluster's identity, because engine objects are labelled with it.
         files.replace(home.identity, pki.fingerprint(home).encode())
     new = store.read(home, plane, NEXT).pair
     if new is None:
@@ -88,7 +88,7 @@ def hand_over(cluster: Cluster, plane: str) -> None:
 
 
 def finish(cluster: Cluster, plane: str) -> None:
-    """End a handover that was cut short, when the new key is there, but not all that it signs."""
+    """Complete a handover that was interrupted after the new CA's key was installed."""
     if store.read(cluster.home, plane, NEXT).pair is None:
         return
     issuing, new = (cluster.home.pki / plane / f"{name}.key" for name in (AUTHORITY, NEXT))
@@ -97,7 +97,7 @@ def finish(cluster: Cluster, plane: str) -> None:
 
 
 def retire(cluster: Cluster, plane: str) -> None:
-    """Have nobody trust the old authority any more."""
+    """Remove the old CA from the plane's trusted CAs."""
     _refuse_foreign(cluster.home, plane)
     store.trust(cluster.home, plane, store.trusted(cluster.home, plane)[:1])
     service.refresh(cluster)

@@ -1,7 +1,7 @@
-"""What a certificate of the cluster is: how it is built, and how a found one is judged.
+"""Define the certificate profiles: build certificates, and compare existing ones with them.
 
-One list of extensions per kind of certificate serves both, so that what is issued and what is
-checked cannot drift apart. Nothing here touches the disk. RFC numbers: RFC 5280 (profile).
+Issuing and checking share one list of extensions per kind of certificate, so they cannot drift
+apart. Nothing here touches the disk. The profiles follow RFC 5280.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ Extensions = tuple[tuple[x509.ExtensionType, bool], ...]  # each with its critic
 
 @dataclass(frozen=True)
 class Pair:
-    """A certificate and the private key of the public key that it carries."""
+    """A certificate and its private key."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
@@ -54,14 +54,14 @@ class Pair:
 
 @dataclass(frozen=True)
 class Validity:
-    """When a certificate starts and ends; it starts a little early (CLOCK_SKEW)."""
+    """A validity period; it starts a little early (CLOCK_SKEW)."""
 
     start: datetime
     end: datetime
 
     @classmethod
     def of(cls, now: datetime, days: int, limit: datetime | None = None) -> Validity:
-        """Return ``days`` from now, never past the limit: an authority's own end."""
+        """Return a period of ``days`` from now, cut at ``limit``, the CA's own expiry."""
         end = now + timedelta(days=days)
         return cls(now - CLOCK_SKEW, min(end, limit) if limit else end)
 
@@ -99,14 +99,14 @@ def new_leaf(
 
 
 def authority_differences(certificate: x509.Certificate, common_name: str) -> Iterator[str]:
-    """Yield, in French, what in the certificate is not this authority's."""
+    """Yield, in French, how a certificate differs from the profile of this CA."""
     if not is_issued_by(certificate, certificate):
         yield "n'est pas signé par lui-même"
     yield from _differences(certificate, _name(common_name), authority_extensions())
 
 
 def leaf_differences(certificate: x509.Certificate, spec: Certificate) -> Iterator[str]:
-    """Yield, in French, what in the certificate differs from the inventory."""
+    """Yield, in French, how a certificate differs from its spec."""
     yield from _differences(certificate, _name(spec.common_name), leaf_extensions(spec))
 
 
@@ -131,7 +131,7 @@ def alternative_names(certificate: x509.Certificate) -> tuple[str, ...]:
 
 
 def usages(certificate: x509.Certificate) -> tuple[str, ...]:
-    """Return « autorité », or which sides of TLS the certificate may take."""
+    """Return « autorité » for a CA, else the certificate's TLS usages (server, client)."""
     constraints = _find(certificate, x509.BasicConstraints)
     if constraints and constraints[0] == x509.BasicConstraints(ca=True, path_length=0):
         return ("autorité",)
@@ -166,7 +166,7 @@ def _builder(
 
 
 def authority_extensions() -> Extensions:
-    """RFC 5280, 4.2.1.9: path length 0, it signs certificates of ends, no other authority."""
+    """Return a CA's extensions; path length 0 lets it sign only leaves (RFC 5280, 4.2.1.9)."""
     return (
         (x509.BasicConstraints(ca=True, path_length=0), True),
         (key_usage("key_cert_sign", "crl_sign"), True),
@@ -174,7 +174,7 @@ def authority_extensions() -> Extensions:
 
 
 def leaf_extensions(spec: Certificate) -> Extensions:
-    """RFC 5280, 4.2.1.6: without a subject, the names are critical; with one, they are not."""
+    """Return a leaf's extensions; its SAN is critical without a subject (RFC 5280, 4.2.1.6)."""
     sides = zip((spec.server, spec.client), USAGES, strict=True)
     names: list[x509.GeneralName] = [x509.DNSName(name) for name in sorted(set(spec.dns))]
     names += [x509.IPAddress(ip_address(ip)) for ip in sorted(set(spec.ips))]
@@ -219,7 +219,7 @@ def _text(value: x509.ExtensionType, critical: bool) -> str:
 
 
 def _words(value: x509.ExtensionType) -> tuple[str, ...]:
-    """Return what an extension says, for a human."""
+    """Return an extension's values as readable words."""
     match value:
         case x509.SubjectAlternativeName():
             return tuple(str(name.value) for name in value)

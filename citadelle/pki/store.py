@@ -1,6 +1,6 @@
-"""Certificates and keys on the operator's disk: ``build/pki/<plane>/<name>.crt`` and ``.key``.
+"""Read and write certificates and keys: ``build/pki/<plane>/<name>.crt`` and ``.key``.
 
-An interruption leaves the old file or the new one, never a half (:mod:`citadelle.base.files`).
+Each file is replaced atomically (:mod:`citadelle.base.files`).
 """
 
 from __future__ import annotations
@@ -22,25 +22,24 @@ from citadelle.base.workspace import Home
 from citadelle.pki import chains, policy
 from citadelle.pki.policy import Pair
 
-# The name of each plane's authority, and of one that will take its place (see overlap.py); no
-# certificate of the inventory has them.
+# These name a plane's CA and its successor (see ca_rotation.py); no certificate spec uses them.
 AUTHORITY, NEXT = "ca", "next"
 
 T = TypeVar("T")
 
 
 class Kind(StrEnum):
-    """What a problem asks for."""
+    """The kind of a problem, which decides its remedy."""
 
     MISSING = "absent"  # to be issued
-    WRONG = "refusé"  # to be issued anew
-    OPEN = "exposé"  # an operator's decision: who has read that key?
-    SOON = "échéance"  # valid today
+    WRONG = "refusé"  # to be reissued
+    OPEN = "exposé"  # others may have read the key: the operator decides
+    SOON = "échéance"  # still valid, but expires soon
 
 
 @dataclass(frozen=True)
 class Problem:
-    """What is not as it must be: ``file`` is seen from the home, ``reason`` is French."""
+    """A certificate's problem; ``file`` is relative to the home, ``reason`` is in French."""
 
     plane: str
     name: str
@@ -76,7 +75,7 @@ class Stored:
 
 
 class _UnusableError(Exception):
-    """A file that cannot serve: its kind of problem and the French reason."""
+    """An unusable file, with the kind of problem and the French reason."""
 
     def __init__(self, kind: Kind, reason: str) -> None:
         super().__init__(reason)
@@ -85,12 +84,12 @@ class _UnusableError(Exception):
 
 
 def directory(home: Home, plane: str) -> str:
-    """Return where a plane lies, seen from the home."""
+    """Return a plane's directory, relative to the home."""
     return str((home.pki / plane).relative_to(home.path))
 
 
 def read(home: Home, plane: str, name: str) -> Stored:
-    """Return what lies on disk under a name, with the problems of the files themselves."""
+    """Read a certificate and its key, and record the problems of the files themselves."""
     base = home.pki / plane / name
     found: list[Problem] = []
 
@@ -114,7 +113,7 @@ def read(home: Home, plane: str, name: str) -> Stored:
 
 
 def certificates(home: Home, plane: str) -> Iterator[tuple[str, x509.Certificate]]:
-    """Yield every readable certificate of a plane by name, in the inventory or not."""
+    """Yield every readable certificate of a plane by name, even those without a spec."""
     for path in sorted((home.pki / plane).glob("*.crt")):
         try:
             yield path.name.removesuffix(".crt"), _certificate(path)
@@ -125,10 +124,9 @@ def certificates(home: Home, plane: str) -> Iterator[tuple[str, x509.Certificate
 def write(
     home: Home, plane: str, name: str, pair: Pair, others: Sequence[x509.Certificate] = ()
 ) -> None:
-    """Write a key, then its certificate: interrupted in between, they do not match.
+    """Write a key, then its certificate, followed by the ``others`` CAs that are also trusted.
 
-    Such a mismatch is seen and repaired by the next run. ``others`` are authorities that are
-    trusted besides this one.
+    An interruption between the two leaves a mismatch, which the next run detects and repairs.
     """
     certificates = [pair.certificate, *others]
     folder = home.pki / plane
@@ -147,7 +145,7 @@ def write(
 
 
 def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """Return a key as it is stored."""
+    """Return a key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -156,7 +154,7 @@ def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def private_key(path: Path) -> ec.EllipticCurvePrivateKey:
-    """Return a stored key; CitadelleError when it cannot serve."""
+    """Read a stored key; raise CitadelleError if it is unusable."""
     try:
         return _key(path)
     except _UnusableError as fault:
@@ -173,7 +171,7 @@ def trusted(home: Home, plane: str) -> list[x509.Certificate]:
 
 
 def trust(home: Home, plane: str, authorities: Sequence[x509.Certificate]) -> None:
-    """Have a plane trust these authorities, and no other; the first one issues."""
+    """Set the CAs that a plane trusts; the first is the issuing one."""
     files.replace(home.pki / plane / f"{AUTHORITY}.crt", chains.pem(authorities), 0o644)
 
 
@@ -189,7 +187,7 @@ def _bytes(path: Path) -> bytes:
 def _certificate(path: Path) -> x509.Certificate:
     try:
         certificate = x509.load_pem_x509_certificate(_bytes(path))
-        # These are decoded when asked for: do it here, where a failure has a place to go.
+        # These are decoded lazily: force any error here, where it is handled.
         _ = certificate.subject, certificate.extensions, certificate.public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise _UnusableError(Kind.WRONG, "illisible (certificat PEM attendu)") from None

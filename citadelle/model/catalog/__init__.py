@@ -1,4 +1,4 @@
-"""The applications' databases and roles, as ``databases.yml`` and ``.env`` declare them."""
+"""Model the applications' databases and roles, declared in ``databases.yml`` and ``.env``."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER, SECOND
 
 FILE = "databases.yml"
-# Where a role with `list_databases` reads pg_database; new databases come from template0.
+# A role with `list_databases` reads pg_database here; new databases are copied from template0.
 LISTING = "template1"
-# The role that has the rights of `dba`; PostgreSQL's own that it is in; where it reads statistics.
+# The group role behind `dba`, its predefined roles, and the database where it reads statistics.
 DBA = "citadelle_dba"
 DBA_POWERS = (
     *("pg_monitor", "pg_signal_backend", "pg_maintain", "pg_checkpoint"),
@@ -21,19 +21,19 @@ DBA_POWERS = (
 )
 STATISTICS = "postgres"
 
-# What a transaction pool does about session state whose loss would change results.
+# A transaction pool either refuses or warns of session state whose loss would change results.
 SESSION_STATES = ("refus", "avertissement")
 
 Pairs = tuple[tuple[str, str], ...]
 
 
 def refusal(line: int, text: str) -> str:
-    """Return what is wrong at a line of the file; line 0 is a database of ``.env``."""
+    """Prefix an error with its line in the file; line 0 means that it comes from ``.env``."""
     return f"{FILE}, ligne {line} : {text}" if line else text
 
 
 class Profile(StrEnum):
-    """What a role may do in a database, from the least to the most."""
+    """A role's level of access to a database, from the lowest to the highest."""
 
     CONNECT = "connect"
     READ = "read-only"
@@ -41,13 +41,13 @@ class Profile(StrEnum):
     OWNER = "owner"
 
 
-# Those that a role of their own carries.
+# Each database has a group role for each of these profiles.
 SHARED = (Profile.CONNECT, Profile.READ, Profile.WRITE)
 
 
 @dataclass(frozen=True)
 class Extension:
-    """One extension; without ``schema``, the one that it demands, else ``public``."""
+    """An extension; without ``schema``, it goes in the schema that it requires, else ``public``."""
 
     name: str
     schema: str = ""
@@ -67,7 +67,7 @@ class Slot:
 
 @dataclass(frozen=True)
 class Server:
-    """A server of postgres_fdw."""
+    """A foreign server of postgres_fdw."""
 
     name: str
     database: str
@@ -77,13 +77,13 @@ class Server:
 
     @property
     def relay_port(self) -> int:
-        """Where pods call it, at the container that leads out; other servers do not move it."""
+        """The port at which pods reach it on the relay; other servers do not affect it."""
         return 20000 + zlib.crc32(f"{self.address}:{self.port}".encode()) % 10000
 
 
 @dataclass(frozen=True)
 class Database:
-    """One database; an empty ``locale`` is APP_LOCALE, a ``pool_size`` of 0 follows the demand."""
+    """A database; an empty ``locale`` means APP_LOCALE, a ``pool_size`` of 0 follows demand."""
 
     name: str
     owner: str = ""
@@ -93,25 +93,25 @@ class Database:
     settings: Pairs = ()
     pool_mode: str = "transaction"
     pool_size: int = 0
-    # Empty: as PGBOUNCER_SESSION_STATE. Not in repr, whose digest earlier releases have stored.
+    # Empty means PGBOUNCER_SESSION_STATE. Older releases stored a digest of repr, so it omits this.
     session_state: str = field(default="", repr=False)
-    # Locales of libc; the first takes the place of ``locale``.
+    # These are libc locales; ``lc_collate`` is used instead of ``locale``.
     lc_collate: str = field(default="", repr=False)
     lc_ctype: str = field(default="", repr=False)
-    # Tables as schema.table, each with the rights whose use the audit trail records.
+    # Each pair is a schema.table and the privileges whose use the audit trail records.
     audited: Pairs = ()
     slots: tuple[Slot, ...] = ()
     servers: tuple[Server, ...] = ()
     line: int = field(default=0, compare=False, repr=False)
 
     def holder(self, profile: Profile) -> str:
-        """Return the role that has a profile's rights here; its members inherit them."""
+        """Return the group role that has a profile's privileges here; members inherit them."""
         return self.owner if profile is Profile.OWNER else suffixed(self.name, f":{profile}")
 
 
 @dataclass(frozen=True)
 class Role:
-    """An account, or a group; no ``networks`` is anywhere, ``expires`` its last day (ISO)."""
+    """An account or a group; empty ``networks`` allow any, ``expires`` is its last day (ISO)."""
 
     name: str
     group: bool = False
@@ -124,14 +124,14 @@ class Role:
     ldap: bool = False
     dba: bool = False
     settings: Pairs = field(default=(), repr=False)
-    # The limits that the file names and leaves empty, each with its line.
+    # These are the restriction keys that the file leaves empty, each with its line.
     blank: tuple[tuple[str, int], ...] = field(default=(), compare=False, repr=False)
     line: int = field(default=0, compare=False, repr=False)
 
 
 @dataclass(frozen=True)
 class Access:
-    """Accounts that enter a database from the same networks; none is anywhere."""
+    """Accounts that may connect to a database from the same networks (empty: from any)."""
 
     database: str
     accounts: tuple[str, ...]
@@ -146,7 +146,7 @@ class Catalog:
     roles: tuple[Role, ...] = ()
 
     def over(self, implied: tuple[Database, ...]) -> Catalog:
-        """Return it with the databases of ``.env`` first, and with every role that it names."""
+        """Merge the catalog over the databases of ``.env``, and add the roles that it implies."""
         known = {one.name: one for one in implied}
         for one in self.databases:
             under = known.get(one.name, Database(one.name, one.name))
@@ -158,7 +158,7 @@ class Catalog:
             for name, profile in ((one.owner, Profile.OWNER), *readers):
                 role = roles.get(name, Role(name, line=one.line))
                 given = dict(role.databases)
-                given[one.name] = _most(profile, given.get(one.name, profile))
+                given[one.name] = _highest(profile, given.get(one.name, profile))
                 roles[name] = replace(role, databases=tuple(given.items()))
         for role in self.roles:
             for name in role.groups:
@@ -166,12 +166,12 @@ class Catalog:
         return Catalog(tuple(known.values()), tuple(roles.values()))
 
     def database(self, name: str) -> Database:
-        """Return one; KeyError when there is none of this name."""
+        """Return the database with this name, or raise KeyError."""
         return {one.name: one for one in self.databases}[name]
 
     @property
     def slots(self) -> tuple[Slot, ...]:
-        """Those of every database."""
+        """The logical slots of all databases."""
         return tuple(slot for one in self.databases for slot in one.slots)
 
     @property
@@ -184,7 +184,7 @@ class Catalog:
         return [one for one in self.databases if extension in (e.name for e in one.extensions)]
 
     def groups_of(self, role: Role) -> list[Role]:
-        """Return the groups that a role is in, through other groups too."""
+        """Return the groups that a role belongs to, directly or indirectly."""
         found = [*role.groups]
         known = {one.name: one for one in self.roles} if found else {}
         for name in found:
@@ -192,61 +192,61 @@ class Catalog:
         return [known[name] for name in found]
 
     def profiles(self, role: Role) -> dict[str, Profile]:
-        """Return the most that a role may do in each database, by itself or by its groups."""
+        """Return a role's highest profile in each database, counting those of its groups."""
         found: dict[str, Profile] = {}
         for one in (role, *self.groups_of(role)):
             for name, profile in one.databases:
-                found[name] = _most(profile, found.get(name, profile))
+                found[name] = _highest(profile, found.get(name, profile))
         return found
 
     def is_ldap(self, role: Role) -> bool:
-        """Tell whether the directory checks a role's password, as it or one of its groups says."""
+        """Tell whether a role authenticates by LDAP, as set on it or on one of its groups."""
         return any(one.ldap for one in (role, *self.groups_of(role)))
 
     def is_dba(self, role: Role) -> bool:
-        """Tell whether a role administers the cluster, by itself or by its groups."""
+        """Tell whether a role is a DBA, as set on it or on one of its groups."""
         return any(one.dba for one in (role, *self.groups_of(role)))
 
     @property
     def ldap_accounts(self) -> list[str]:
-        """Those whose password the directory checks."""
+        """The accounts that authenticate by LDAP."""
         return [role.name for role in self.roles if not role.group and self.is_ldap(role)]
 
     @property
     def dba_accounts(self) -> list[str]:
-        """Those that administer the cluster."""
+        """The accounts that administer the cluster."""
         return [role.name for role in self.roles if not role.group and self.is_dba(role)]
 
     def networks(self, role: Role) -> tuple[str, ...]:
-        """Return from where a role enters: its own networks, else those of its groups."""
+        """Return the networks that a role may connect from: its own, else its groups'."""
         inherited = (network for group in self.groups_of(role) for network in group.networks)
         return role.networks or tuple(dict.fromkeys(inherited))
 
     def settings(self, role: Role) -> Pairs:
-        """Return those of a role's sessions: its own, over those of its groups."""
+        """Return a role's session settings; its own override those of its groups."""
         givers = reversed((role, *self.groups_of(role)))
         return tuple({name: value for one in givers for name, value in one.settings}.items())
 
     def unlimited(self) -> Iterator[tuple[Role, str]]:
-        """Yield the roles that an empty value leaves without a limit, and why, in French."""
+        """Yield each role whose restriction is lifted by an empty value, with a French message."""
         for role in self.roles:
             for key, line in role.blank:
-                said = f"« {key} » vide lève cette limite : donnez une valeur, ou ôtez la clé"
-                yield role, refusal(line, f"{role.name} : {said}")
+                message = f"« {key} » vide lève cette limite : donnez une valeur, ou ôtez la clé"
+                yield role, refusal(line, f"{role.name} : {message}")
 
     def accounts(self, role: Role) -> tuple[str, ...]:
-        """Return the names under which a role logs in: `db.password` gives an owner two more."""
+        """Return a role's login names; `db.password` gives a database owner two more."""
         own = () if role.group else (role.name,)
         if all(one.owner != role.name for one in self.databases):
             return own
         return (*own, suffixed(role.name, SECOND), suffixed(role.name, READER))
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
-        """Return who enters where by SCRAM, or by the directory, in the order of the databases."""
+        """Return who may connect to each database, in order, by SCRAM or else by LDAP."""
         found: dict[str, dict[tuple[str, ...], list[str]]] = {}
         for role in self.roles:
             if (accounts := self.accounts(role)) and self.is_ldap(role) == ldap:
-                for name in self._entered(role):
+                for name in self._reachable_databases(role):
                     found.setdefault(name, {}).setdefault(self.networks(role), []).extend(accounts)
         return [
             Access(name, tuple(accounts), networks)
@@ -254,12 +254,12 @@ class Catalog:
             for networks, accounts in found.get(name, {}).items()
         ]
 
-    def _entered(self, role: Role) -> Iterator[str]:
+    def _reachable_databases(self, role: Role) -> Iterator[str]:
         everywhere = (*(one.name for one in self.databases), STATISTICS)
         yield from everywhere if self.is_dba(role) else self.profiles(role)
         if any(one.list_databases for one in (role, *self.groups_of(role))):
             yield LISTING
 
 
-def _most(one: Profile, other: Profile) -> Profile:
+def _highest(one: Profile, other: Profile) -> Profile:
     return max(one, other, key=[*Profile].index)

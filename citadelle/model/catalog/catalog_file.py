@@ -1,6 +1,6 @@
-"""``databases.yml`` read and checked; each refusal names its line.
+"""Read and validate ``databases.yml``; each error names its line.
 
-Values are read from YAML's nodes: a database may be called ``no`` or ``2024``.
+Values are read from the untyped YAML nodes, since a database may be named ``no`` or ``2024``.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from citadelle.model.parsing.network_variables import is_loopback, name_or_addre
 Value = TypeVar("Value")
 Readers = Mapping[str, Callable[[Node], Any]]
 
-# As postgresql.conf has it, which is no YAML: "$user", public
+# This matches a search_path written as in postgresql.conf, which is invalid YAML: "$user", public
 PATH = re.compile(
     r"""(?m)^( *search_path: +)("[^"'\n]*" *,(?:"[^"'\n]*"|[^#"':}\r\n])*?)(?= +#| *\r?$)"""
 )
-# Those of a server (PostgreSQL manual, 23.3.1) that ICU can sort, and the one that is none.
+# These are the server encodings (PostgreSQL manual, 23.3.1) that ICU supports, plus SQL_ASCII.
 ENCODINGS = (
     *("UTF8", "SQL_ASCII", *(f"LATIN{n}" for n in range(1, 10)), "KOI8R", "KOI8U", "WIN866"),
     *(*(f"WIN{n}" for n in range(1250, 1259)), *(f"ISO_8859_{n}" for n in range(5, 9))),
@@ -56,19 +56,19 @@ PROFILES = {
     **dict.fromkeys(("readwrite", "rw", "write", "ecriture", "lectureecriture"), Profile.WRITE),
     **dict.fromkeys(("readonly", "ro", "read", "lecture", "lectureseule"), Profile.READ),
 }
-# What an application has for its sessions: the cluster's own roles set theirs.
+# PG_SETTINGS refuses these, but applications may set them: the cluster's roles set their own.
 PER_DATABASE = ("search_path", "temp_file_limit", "intervalstyle", "default_transaction_read_only")
 LIBC = ("lc_collate", "lc_ctype")
 AUDITED = {"trace_reads": "SELECT", "trace_writes": "INSERT, UPDATE, DELETE"}
 
 
 def load(file: Path) -> Catalog:
-    """Read and check the file, which is optional; CitadelleError with every problem, one a line."""
+    """Read and validate the optional file; raise CitadelleError with one problem per line."""
     return parse(text(file))
 
 
 def text(file: Path) -> str:
-    """Return the file's text, in whatever encoding; nothing when it is absent."""
+    """Return the file's text, whatever its encoding; an absent file gives an empty text."""
     try:
         return spelling.SPACES.sub(" ", spelling.decoded(file.read_bytes())[0])
     except FileNotFoundError:
@@ -78,7 +78,7 @@ def text(file: Path) -> str:
 
 
 def tree(content: str) -> Node | None:
-    """Return YAML's nodes; CitadelleError for what is no YAML."""
+    """Return the root YAML node; raise CitadelleError for invalid YAML."""
     if problem := yaml_text.problem(content := PATH.sub(r"\1'\2'", content)):
         raise CitadelleError(refusal(*problem))
     try:
@@ -104,7 +104,7 @@ def parse(content: str) -> Catalog:
 
 
 def name(value: str) -> str:
-    """Return a name of a database or a role; ValueError, in French, for one that cannot serve."""
+    """Validate and return a database or role name; raise ValueError with a French reason."""
     value = unicodedata.normalize("NFC", spelling.unquoted(value))
     if not value or any(unicodedata.category(letter)[0] == "C" for letter in value):
         raise ValueError(f"nom vide, ou avec un caractère de contrôle : {value!r}")
@@ -116,7 +116,7 @@ def name(value: str) -> str:
 
 
 def _role_name(value: str) -> str:
-    """As in pg_hba.conf, a group may be written with a plus."""
+    """Parse a role name; as in pg_hba.conf, a group may be written with a leading plus."""
     return name(value.removeprefix("+"))
 
 
@@ -138,7 +138,7 @@ def _encoding(value: str) -> str:
 
 
 def _locale(value: str) -> str:
-    """The name of a POSIX locale also has its encoding, which is a key of its own here."""
+    """Parse a locale, dropping a POSIX name's encoding: ``encoding`` is a separate key."""
     return spelling.locale(re.sub(r"(?i)\.(iso[-\d]+|\d+)", "", value))
 
 
@@ -195,7 +195,7 @@ def _setting(value: str) -> str:
 
 
 def is_setting(value: str) -> bool:
-    """Tell whether the file takes a setting of this name."""
+    """Tell whether ``databases.yml`` accepts a PostgreSQL setting of this name."""
     try:
         return bool(_setting(value))
     except ValueError:
@@ -217,17 +217,17 @@ def _empty(node: Node) -> bool:
     return isinstance(node, ScalarNode) and node.tag.endswith(":null")
 
 
-class _WrongError(Exception):
-    """A problem, with its line."""
+class _InvalidValueError(Exception):
+    """An invalid value; the message includes its line."""
 
 
 def _scalar(parse_: Callable[[str], Value], node: Node) -> Value:
     if not isinstance(node, ScalarNode):
-        raise _WrongError(refusal(_line(node), "une seule valeur attendue"))
+        raise _InvalidValueError(refusal(_line(node), "une seule valeur attendue"))
     try:
         return parse_(spelling.unquoted(node.value))
     except ValueError as problem:
-        raise _WrongError(refusal(_line(node), str(problem))) from None
+        raise _InvalidValueError(refusal(_line(node), str(problem))) from None
 
 
 def _one(parse_: Callable[[str], Value]) -> Callable[[Node], Value]:
@@ -235,7 +235,7 @@ def _one(parse_: Callable[[str], Value]) -> Callable[[Node], Value]:
 
 
 def _items(node: Node) -> list[Node]:
-    """Return those of a list, or of a text with commas."""
+    """Return the items of a YAML list or of a comma-separated string."""
     if isinstance(node, SequenceNode):
         return [*node.value]
     if isinstance(node, MappingNode):
@@ -249,7 +249,7 @@ def _list(parse_: Callable[[str], Value]) -> Callable[[Node], tuple[Value, ...]]
 
 
 def _pairs(node: Node) -> Iterator[tuple[Node, Node]]:
-    """Yield the keys and values of a mapping; in a list, a name may stand alone."""
+    """Yield the key and value nodes of a mapping; in a list, a name may have no value."""
     for item in _items(node):
         if isinstance(item, MappingNode):
             own = [pair for pair in item.value if not pair[0].tag.endswith(":merge")]
@@ -262,13 +262,13 @@ def _pairs(node: Node) -> Iterator[tuple[Node, Node]]:
 
 
 class _Reader:
-    """Takes the file apart, and notes what is wrong."""
+    """A parser of the file's nodes, which collects every problem."""
 
     def __init__(self) -> None:
         self.problems: list[str] = []
 
     def each(self, read: Callable[[Node, Node], Value], node: Node) -> tuple[Value, ...]:
-        """Return what each key and its value give."""
+        """Call ``read`` on each key and value, and return the results; errors are collected."""
         found, seen = [], set()
         for key, value in _pairs(node):
             try:
@@ -276,7 +276,7 @@ class _Reader:
                     self.problems.append(refusal(_line(key), f"{written} est défini deux fois"))
                 seen.add(written)
                 found.append(read(key, value))
-            except _WrongError as problem:
+            except _InvalidValueError as problem:
                 self.problems.append(str(problem))
         return tuple(found)
 
@@ -285,15 +285,15 @@ class _Reader:
         spelt: dict[str, str] = {}
 
         def read(key: Node, value: Node) -> tuple[str, Any] | None:
-            word = _scalar(partial(_known, readers), key)
+            word = _scalar(partial(_known_key, readers), key)
             if spelt.setdefault(word, key.value) != key.value:
-                raise _WrongError(refusal(_line(key), f"{word} est défini deux fois"))
+                raise _InvalidValueError(refusal(_line(key), f"{word} est défini deux fois"))
             return None if _empty(value) else (word, readers[word](value))
 
         return dict(filter(None, self.each(read, node)))
 
     def database(self, key: Node, node: Node) -> Database:
-        """Return one database."""
+        """Parse one database."""
         found = self.fields(
             node,
             {
@@ -319,7 +319,7 @@ class _Reader:
         return Database(_scalar(name, key), **found, audited=audited, line=_line(key))
 
     def role(self, key: Node, node: Node) -> Role:
-        """Return one role."""
+        """Parse one role."""
         found = self.fields(
             node,
             {
@@ -340,8 +340,8 @@ class _Reader:
         )
         found.setdefault("group", _scalar(str, key).startswith("+"))
         limits = ["networks", "expires", "connection_limit"]
-        limits += [] if found.get("networks") else ["groups"]  # it would be free of theirs
-        named = ((_spelt(str(word.value)), _line(word)) for word, _ in _pairs(node))
+        limits += [] if found.get("networks") else ["groups"]  # groups may carry network limits
+        named = ((_normalised_key(str(word.value)), _line(word)) for word, _ in _pairs(node))
         blank = tuple(one for one in named if one[0] in limits and found.get(one[0], ()) == ())
         return Role(_scalar(_role_name, key), **found, blank=blank, line=_line(key))
 
@@ -354,35 +354,39 @@ class _Reader:
 
     def _slot(self, key: Node, node: Node) -> Slot:
         readers = {"role": _one(_role_name), "plugin": _one(_word), "all_tables": _one(_yes)}
-        found = _having("role", key, self.fields(node, readers))
+        found = _require_key("role", key, self.fields(node, readers))
         return Slot(_scalar(_slot_name, key), **found, line=_line(key))
 
     def _server(self, key: Node, node: Node) -> Server:
         port = _one(partial(_number, 1, 65535))
         readers = {"database": _one(name), "address": _one(_address), "port": port}
-        found = _having("address", key, _having("database", key, self.fields(node, readers)))
+        found = _require_key(
+            "address", key, _require_key("database", key, self.fields(node, readers))
+        )
         return Server(_scalar(name, key), **found, line=_line(key))
 
 
 def _extension(key: Node, schema: Node) -> Extension:
     where = "" if _empty(schema) else _scalar(name, schema)
     if spelling.SYNONYMS.get(where.lower(), where.lower()) in ("oui", "non"):
-        raise _WrongError(refusal(_line(key), f"{key.value} : son nom seul, ou suivi d'un schéma"))
+        raise _InvalidValueError(
+            refusal(_line(key), f"{key.value} : son nom seul, ou suivi d'un schéma")
+        )
     return Extension(_scalar(_word, key).lower().replace("pgvector", "vector"), where, _line(key))
 
 
-def _having(word: str, key: Node, found: dict[str, Any]) -> dict[str, Any]:
+def _require_key(word: str, key: Node, found: dict[str, Any]) -> dict[str, Any]:
     if word not in found:
-        raise _WrongError(refusal(_line(key), f"{key.value} : « {word} » manque"))
+        raise _InvalidValueError(refusal(_line(key), f"{key.value} : « {word} » manque"))
     return found
 
 
-def _spelt(key: str) -> str:
+def _normalised_key(key: str) -> str:
     return spelling.folded(key).replace("-", "_").replace(" ", "_")
 
 
-def _known(known: Collection[str], written: str) -> str:
-    if (word := _spelt(written)) in known:
+def _known_key(known: Collection[str], written: str) -> str:
+    if (word := _normalised_key(written)) in known:
         return word
     if re.search("pass|secret", word):
         raise ValueError("aucun secret dans ce fichier : « invoke db.password » donne le sien")

@@ -1,4 +1,4 @@
-"""Make ``.env`` and ``machines.yml`` from their examples, and bring older ones up to date."""
+"""Create ``.env`` and ``machines.yml`` from their examples, edit ``.env``, migrate an old one."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from citadelle.model.topology import inventory
 EXAMPLE, defaults = env_file.EXAMPLE, env_file.defaults
 MACHINES = ROOT / "machines.example.yml"
 ALPHABET = string.ascii_letters + string.digits
-# 32 letters out of 62 hold 190 bits, above the 128 that ANSSI's guide asks of keys.
+# 32 characters out of 62 give 190 bits, above the 128 that ANSSI's guide requires of keys.
 SECRET_LENGTH = 32
-# Comments, but for a section's rule, and the variables that they explain.
+# This matches a comment block, section headings excepted, and the variables below it.
 PARAGRAPH = re.compile(r"((?:^# (?!---).*\n)*)((?:^(?:export +)?[A-Z0-9_]+ *=.*\n)+)", re.MULTILINE)
 NAME = re.compile(r"(?:export +)?([A-Z0-9_]+)")
-# Above what was added to an older file, whose own lines stay as they are.
+# This heading precedes the variables appended to an older file, whose own lines are kept.
 ADDED = "\n# --- Ajouté par « invoke env » : absent jusque-là, valeurs de .env.example\n"
 
 
@@ -44,10 +44,10 @@ def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
 def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
     """Write ``machines.yml`` unless it exists; return whether it was written.
 
-    ``changes`` are what differs from the laboratory; of an older ``.env``, what it says.
+    ``changes`` override the example's values; by default, they come from an older ``.env``.
 
     Raises:
-        CitadelleError: when it cannot be written, or ``.env`` not read.
+        CitadelleError: when it cannot be written, or ``.env`` cannot be read.
     """
     if home.machines.exists():
         return False
@@ -58,7 +58,7 @@ def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
 
 
 def load_inventory(home: Home) -> inventory.Inventory:
-    """Read ``machines.yml``, or what an ``.env`` of format 1 says in its stead."""
+    """Read ``machines.yml``; if it is absent, derive the inventory from a format 1 ``.env``."""
     if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
         return inventory.parse(_machines(migration.places(retired)))
     return inventory.load(home.machines)
@@ -69,21 +69,20 @@ def _machines(changes: Mapping[str, object]) -> str:
 
 
 def needs_migration(home: Home) -> bool:
-    """Tell whether ``.env`` must be rewritten before a cluster starts: defaults do not suffice."""
+    """Tell whether ``.env`` has retired variables, or lacks one that has no default."""
     missing, retired = env_file.outdated(home.env_file)
     return bool(retired) or any(name in env_file.NO_DEFAULT for name in missing)
 
 
 def complete(home: Home) -> tuple[list[str], list[str]]:
-    """Bring an existing ``.env`` up to date; return the variables added, and those taken out.
+    """Bring an existing ``.env`` up to date; return the variables added and those removed.
 
-    A new version of the project may bring variables, and none has a default besides the
-    example's; those that no longer exist go with their comments, once ``machines.yml`` has what
-    they said. Every other line stays, as do the file's mode and owner.
+    Missing variables take their value from the example. Retired ones are removed with their
+    comments, once ``machines.yml`` holds their values. All other lines are kept, as are the file's
+    mode and owner.
 
     Raises:
-        CitadelleError: as :func:`citadelle.model.env.env_file.load` does for a file that cannot be
-            read, or when it cannot be written; nothing was changed then.
+        CitadelleError: when the file cannot be read or written; it is then unchanged.
     """
     missing, retired = env_file.outdated(home.env_file)
     if not missing and not retired:
@@ -104,7 +103,7 @@ def complete(home: Home) -> tuple[list[str], list[str]]:
 
 
 def change(home: Home, values: Mapping[str, str]) -> None:
-    """Give variables of ``.env`` other values.
+    """Set variables in ``.env``.
 
     Raises:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
@@ -126,7 +125,7 @@ def _write(path: Path, text: str, mode: int) -> None:
 
 
 def _without(text: str, names: Collection[str]) -> str:
-    """Return the text without these variables, nor the comments of those that stood alone."""
+    """Remove these variables from the text, and any comment block left without a variable."""
 
     def kept(found: re.Match[str]) -> str:
         lines = found[2].splitlines(keepends=True)
@@ -152,7 +151,7 @@ def _excerpt(example: str, names: Collection[str]) -> str:
 
 
 def fill(example: str, overrides: Mapping[str, str]) -> str:
-    """Return the example's text with its secrets drawn and the overrides in place."""
+    """Return the example's text with random secrets and with the overrides applied."""
     lines = []
     for line in example.splitlines(keepends=True):
         name, equals, _ = line.partition("=")
@@ -166,5 +165,5 @@ def fill(example: str, overrides: Mapping[str, str]) -> str:
 
 
 def draw() -> str:
-    """Return a random secret of the safe alphabet."""
+    """Return a random alphanumeric secret."""
     return "".join(secrets.choice(ALPHABET) for _ in range(SECRET_LENGTH))

@@ -1,4 +1,7 @@
-"""``.env`` read and checked: unknown keys refused, every problem listed, one French line each."""
+"""Read and validate ``.env``, and format its lines.
+
+Unknown keys are refused. Every problem is reported, each on one line in French.
+"""
 
 from __future__ import annotations
 
@@ -18,28 +21,28 @@ from citadelle.model.settings import FIELDS, KINDS, Settings
 from citadelle.model.settings.rules import RULES
 from citadelle.model.topology.credentials import CREDENTIALS, KEPT
 
-# Any right of the group or of other accounts: .env holds every secret.
+# .env holds every secret, so the group and other accounts must have no permission on it.
 OTHERS = stat.S_IRWXG | stat.S_IRWXO
 EXAMPLE = ROOT / ".env.example"
 SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
-# Under the default name, `up` would start a second, empty cluster.
+# CLUSTER_NAME has no default, because `up` would then start a second, empty cluster.
 NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
 
 
 def load(env_file: Path) -> Settings:
-    """Read and check ``.env`` of any release, and leave it as it is.
+    """Read and validate the ``.env`` of any release, without changing it.
 
-    A variable that it lacks takes its default.
+    A missing variable takes its default.
 
     Raises:
-        CitadelleError: with every problem found, one line each, or when other accounts may
-            read the file.
+        CitadelleError: with one line per problem, or when other accounts may read the file.
     """
     found = read(env_file)
     values = found.values
     refuse_lost(env_file, FIELDS.keys() - values.keys())
     if migration.retired(values):
-        # Never delivered: that takes a CA, which `invoke certs` issues once .env has real ones.
+        # These placeholders are never delivered: that needs a CA, which `invoke certs` only issues
+        # once .env has real secrets.
         values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
     return parse(with_defaults(values), found.numbers)
 
@@ -50,14 +53,14 @@ def defaults() -> dict[str, str]:
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables of any release as today's, with the defaults of those that lack."""
+    """Translate the variables of any release to the current ones, and add missing defaults."""
     known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
     given = migration.translated(values)
     return known | migration.fitted(_in_digits(known | given)) | given
 
 
 def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables with their numbers in digits alone; a wrong one is refused later."""
+    """Normalise integer variables to plain digits; an invalid one is refused later."""
     found = dict(values)
     for name in values:
         if KINDS.get(name) == "integer":
@@ -67,7 +70,7 @@ def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
-    """Raise CitadelleError for a missing variable without a default that a cluster may use."""
+    """Raise CitadelleError if a missing variable has no default and may already be in use."""
     home = Home(env_file.parent)
     if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
         replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - KEPT.keys()
@@ -80,17 +83,17 @@ def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
 
 
 def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
-    """Return the variables that ``.env`` lacks, and what it has of an earlier version.
+    """Return the names that ``.env`` lacks, and the retired variables that it still has.
 
     Raises:
-        CitadelleError: when the file cannot be read, or lines of it cannot.
+        CitadelleError: when the file, or one of its lines, cannot be read.
     """
     values = read(env_file).values
     return [name for name in FIELDS if name not in values], migration.retired(values)
 
 
 def read(env_file: Path) -> env_lines.Lines:
-    """Return the variables as they are written; CitadelleError for lines that cannot be read."""
+    """Return the file's variables, unvalidated; raise CitadelleError for malformed lines."""
     content, guessed = _open(env_file)
     found = env_lines.read(content, guessed=guessed)
     _refuse(found.problems)
@@ -98,12 +101,12 @@ def read(env_file: Path) -> env_lines.Lines:
 
 
 def text(env_file: Path) -> str:
-    """Return the text of the file, in whatever encoding and with whatever line ends."""
+    """Return the file's text with Unix line ends, whatever its encoding."""
     return _open(env_file)[0]
 
 
 def _open(env_file: Path) -> tuple[str, bool]:
-    """Return what :func:`spelling.decoded` does, of a file that nobody else may read."""
+    """Check that the file exists and is private, then decode it by :func:`spelling.decoded`."""
     if INSTALLED and not env_file.is_file():
         raise CitadelleError(
             f"{env_file} absent : placez-vous dans le dossier du cluster, ou lancez « invoke env » "
@@ -126,19 +129,19 @@ def _open(env_file: Path) -> tuple[str, bool]:
 
 
 def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
-    """Check the variables given as text; raise CitadelleError as :func:`load` does.
+    """Validate variables given as text; raise CitadelleError as :func:`load` does.
 
-    ``lines`` says where a file has them.
+    ``lines`` gives each variable's line number, for the messages.
     """
     lines = lines or {}
     problems = [*_unknown(values, lines)]
     parsed: dict[str, object] = {}
-    for name, field in FIELDS.items():
+    for name, variable in FIELDS.items():
         if name not in values:
             problems.append(f"{name} manque (« invoke env » l'ajoute)")
             continue
         try:
-            parsed[field.name] = field.metadata["parse"](values[name])
+            parsed[variable.name] = variable.metadata["parse"](values[name])
         except ValueError as problem:
             problems.append(f"{name} : {problem}{_where([name], lines)}")
     _refuse(problems)

@@ -1,4 +1,4 @@
-"""The lines of ``.env``: which variable each gives, and how a value is written on one."""
+"""Parse the lines of ``.env``, and write values so that they are read back unchanged."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import passwords, spelling
 from citadelle.model.settings import FIELDS, KINDS
 
-# Anything else before « = » may be a secret that slipped to a line of its own: it is not shown.
+# Any other text before « = » may be a secret that wrapped onto its own line: it is never shown.
 NAME = re.compile(r"[\w-]+")
 START = re.compile(r"\A\s*(?:export\s+)?")
 SWALLOWED = re.compile(rf"\n\s*(export +)?({'|'.join(FIELDS)}) *=")
@@ -21,7 +21,7 @@ SWALLOWED = re.compile(rf"\n\s*(export +)?({'|'.join(FIELDS)}) *=")
 
 @dataclass
 class Lines:
-    """What a text says: values and line numbers by variable, and the problems of its lines."""
+    """A parsed text: each variable's value and line number, and the errors in its lines."""
 
     values: dict[str, str] = field(default_factory=dict)
     numbers: dict[str, int] = field(default_factory=dict)
@@ -29,20 +29,20 @@ class Lines:
 
 
 def read(text: str, *, guessed: bool = False) -> Lines:
-    """Return the variables of a text, whose encoding may have been ``guessed``."""
+    """Parse the lines of a text; ``guessed`` means that its encoding is uncertain."""
     found = Lines()
     for name, binding in _bindings(text):
-        said, value = binding.original.string, binding.value
-        # The parser counts from the blank lines above.
-        line = binding.original.line + said.removesuffix(said.lstrip()).count("\n")
+        raw, value = binding.original.string, binding.value
+        # python-dotenv gives the number of the first blank line above the variable.
+        line = binding.original.line + raw.removesuffix(raw.lstrip()).count("\n")
         if not name and not binding.error:
             continue
         if value is None or not NAME.fullmatch(name):
-            found.problems.append(f"ligne {line} illisible ({_expected(said)})")
+            found.problems.append(f"ligne {line} illisible ({_expected(raw)})")
         elif name in found.values:
             found.problems.append(f"ligne {line} : {name} est défini deux fois")
-        elif doubt := _doubt(name, value, said, guessed=guessed):
-            found.problems.append(f"ligne {line} : {name} : {doubt}")
+        elif ambiguity := _ambiguity(name, value, raw, guessed=guessed):
+            found.problems.append(f"ligne {line} : {name} : {ambiguity}")
         else:
             found.values[name], found.numbers[name] = value, line
     return found
@@ -53,20 +53,20 @@ def _bindings(text: str) -> Iterator[tuple[str, Binding]]:
         yield (binding.key or "").strip(spelling.INVISIBLE), binding
 
 
-def _expected(said: str) -> str:
-    name, _, value = (part.strip() for part in said.partition("="))
+def _expected(raw: str) -> str:
+    name, _, value = (part.strip() for part in raw.partition("="))
     if name in FIELDS and value.startswith(("'", '"')):
         return f"{name} : guillemet non fermé, ou présent aussi dans la valeur (docs/parametres.md)"
     return "attendu : NOM=valeur"
 
 
-def _doubt(name: str, value: str, said: str, *, guessed: bool) -> str:
-    """Return why a line may not mean what the parser made of it, if it may not."""
+def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
+    """Return why the parsed value may differ from what the operator meant, or an empty text."""
     if SWALLOWED.search(value):
         return "guillemet non fermé"
     if guessed and not value.isascii() and name in FIELDS and FIELDS[name].metadata["verbatim"]:
         return "accent dans un fichier qui n'est pas en UTF-8 : réenregistrez-le en UTF-8"
-    bare, typed = value.strip(), said.partition("=")[2].strip()
+    bare, typed = value.strip(), raw.partition("=")[2].strip()
     usual = len(bare) >= passwords.MIN_LENGTH and passwords.PLAIN.fullmatch(bare)
     if KINDS.get(name) != "secret" or usual or typed == value:
         return ""
@@ -80,10 +80,10 @@ def _doubt(name: str, value: str, said: str, *, guessed: bool) -> str:
 
 
 def line(name: str, value: str) -> str:
-    """Return a line, without its end, that is read back as this value; quoted only if need be.
+    """Format a NAME=value line that is read back as this value, quoted only if necessary.
 
     Raises:
-        CitadelleError: when there is none.
+        CitadelleError: when no quoting preserves the value.
     """
     for quote in ("", "'", '"'):
         text = f"{name}={quote}{value}{quote}"
@@ -95,11 +95,11 @@ def line(name: str, value: str) -> str:
 
 
 def changed(text: str, values: Mapping[str, str]) -> str:
-    """Return the text with other values for those of its variables that are named."""
+    """Return the text with new values for the named variables that it already has."""
     parts = []
     for name, binding in _bindings(text):
-        said = binding.original.string
+        raw = binding.original.string
         if name in values:
-            said = f"{''.join(START.findall(said))}{line(name, values[name])}\n"
-        parts.append(said)
+            raw = f"{''.join(START.findall(raw))}{line(name, values[name])}\n"
+        parts.append(raw)
     return "".join(parts)

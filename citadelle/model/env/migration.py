@@ -1,4 +1,4 @@
-"""What an older ``.env`` says under names that no longer exist, told to what took their place."""
+"""Translate the retired variables of an older ``.env`` to current ones and to the inventory."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from citadelle.base.workspace import Home
 from citadelle.model.settings.rules import BESIDE_MB, SESSION_MB
 from citadelle.model.topology.endpoints import PUBLISHED
 
-# There were two load balancers and two poolers, each with variables of its own.
+# Format 1 had two load balancers and two poolers, each with its own variables.
 NUMBERS = (1, 2)
-# Defaults that now mean something else: this one counted the connections of one load balancer.
+# These defaults changed meaning: this one counted the connections of a single load balancer.
 OLD_DEFAULTS = {"HAPROXY_CLIENTS_PER_ADDRESS": "50"}
 # The variables of format 1, which had no machines.yml.
 RETIRED = re.compile(r"FENCER|DATACENTERS|[A-Z]+\d_(DC|PRIORITY|((RW|RO|ADMIN)_)?PUBLISHED_PORT)")
-# Secrets that format 1 did not have, and a certificate authority that came with them.
+# Format 1 lacked these secrets; each maps to the plane whose CA was introduced with it.
 LATER_SECRETS = {"BACKUP_KEY": "backup", "WATCH_PASSWORD": "backup"}
 
 
@@ -25,20 +25,20 @@ def retired(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def translated(values: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables under today's names; what ``machines.yml`` takes is left out."""
+    """Return the variables under their current names, except those now in ``machines.yml``."""
     old = retired(values)
     gone = {*old, *(renewed(values) if old else ())}
     return ports(old) | {name: value for name, value in values.items() if name not in gone}
 
 
 def fitted(values: Mapping[str, str]) -> dict[str, str]:
-    """Return other defaults for later variables, where older choices contradict the usual."""
+    """Return defaults for newer variables that stay compatible with an older file's values."""
 
     def number(name: str) -> int:
-        # What is no number is refused with its name, afterwards.
+        # A value that is not a number is refused later, by name.
         return int(values[name]) if values[name].strip().isdecimal() else 0
 
-    # Its applications ran without refusals: they start when the operator says so.
+    # Existing applications ran without refusals, so the operator must turn them on.
     found = {"PGBOUNCER_SESSION_STATE": "avertissement"}
     memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
     if memory > number("PG_MEMORY_MB"):
@@ -52,16 +52,16 @@ def fitted(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def in_use(home: Home, variable: str) -> bool:
-    """Tell whether a cluster may already depend on a variable's value: none runs without its CA."""
+    """Tell whether a cluster may already use a variable, that is, whether its CA exists."""
     return (home.pki / LATER_SECRETS.get(variable, "server") / "ca.crt").is_file()
 
 
 def places(retired: Mapping[str, str]) -> dict[str, object]:
-    """Return what differs from ``machines.example.yml``, as ``places.fill`` takes it."""
+    """Return the changes to ``machines.example.yml``, as ``inventory.fill_example`` takes them."""
     found: dict[str, object] = {}
     if sites := retired.get("DATACENTERS"):
         found["datacenters"] = [site.strip() for site in sites.split(",")]
-        # Far from the primary, as in the example.
+        # As in the example, these nodes go in the last datacenter, far from the primary.
         for node in ("backup1", "watch1"):
             found[node] = {"datacenter": sites.split(",")[-1].strip()}
     for node in {name.partition("_")[0] for name in retired}:
@@ -69,7 +69,7 @@ def places(retired: Mapping[str, str]) -> dict[str, object]:
         if site := retired.get(f"{node}_DC"):
             own["datacenter"] = site.strip()
         if priority := retired.get(f"{node}_PRIORITY"):
-            # What is no number is refused with its line, as anybody's mistake.
+            # A value that is not a number is refused later, with its line.
             own["priority"] = int(priority) if priority.strip().isdigit() else priority
         if own:
             found[node.lower()] = own
@@ -77,12 +77,12 @@ def places(retired: Mapping[str, str]) -> dict[str, object]:
 
 
 def renewed(values: Mapping[str, str | None]) -> list[str]:
-    """Return the variables that nobody has chosen, and whose default is another one now."""
+    """Return the variables that still have a former default, and so take the new one."""
     return [name for name, old in OLD_DEFAULTS.items() if values.get(name) == old]
 
 
 def ports(retired: Mapping[str, str]) -> dict[str, str]:
-    """Return the lists of published ports, by variable."""
+    """Merge the retired per-node port variables into the current lists of published ports."""
     found = {}
     for variable, kind in PUBLISHED.values():
         rest = variable.removeprefix(kind).removesuffix("s")

@@ -1,4 +1,4 @@
-"""The site's directory (LDAP, Active Directory), as PostgreSQL calls it; what must hold for it."""
+"""Configure and validate PostgreSQL's authentication by the site's LDAP or Active Directory."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from citadelle.model.parsing.quoting import identifier
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
-# Delivered beside pg_hba.conf, and read at each login: libldap's settings, the directory's
-# authority, the password of the account that searches (docker/extension/directory.c).
+# These files are delivered beside pg_hba.conf and read at each login: libldap's settings, the
+# directory's CA and the bind password (docker/extension/directory.c).
 CONFIGURATION, AUTHORITY, SECRET = FILES = ("ldap.conf", "ldap-ca.crt", "ldap.secret")
 USERNAME = "$username"
-# LDAP's own port and that of Active Directory's global catalogue begin in clear.
+# The LDAP port and that of Active Directory's global catalog start in clear text.
 STARTTLS_PORTS = (389, 3268)
-# Pods resolve no outside name. PostgreSQL adds this domain to the directory's
-# (docker/postgres/launch.py), and the engine answers with the relay's address.
+# Pods resolve no external name. PostgreSQL appends this domain to the directory's name
+# (docker/postgres/launch.py), and the engine's DNS answers with the relay's address.
 RELAY_DOMAIN = "relay.invalid"
-# For each step of a login: the connection, TLS, one answer.
+# This timeout applies to each step of a login: the connection, TLS, and each response.
 WAIT_SECONDS = 3
-# Forward secrecy and AEAD only. Windows Server has TLS 1.3 from 2022 on.
+# Only forward secrecy and AEAD are allowed. Windows Server has TLS 1.3 only from 2022 on.
 TLS12_SUITES = "ECDHE+AESGCM:ECDHE+CHACHA20"
-# In a name, what would end a part of a DN (RFC 4514, 2.4), and what PostgreSQL refuses to search.
+# These characters would end a DN component (RFC 4514, 2.4), or PostgreSQL refuses them in a search.
 NOT_IN_DN, NOT_IN_FILTER = ',+"\\<>;=', "*()\\/"
 
 
 def name(s: Settings) -> str:
-    """Return the name that its certificate must bear."""
+    """Return the name that the LDAP server's certificate must bear."""
     return s.ldap_name or s.ldap_address
 
 
@@ -39,35 +39,35 @@ def relay_names(s: Settings) -> list[str]:
 
 
 def relayed(s: Settings) -> dict[int, tuple[str, int]]:
-    """Return its address and port, by its port at the relay."""
+    """Return the LDAP server's address and port, keyed by its port on the relay."""
     return {s.ldap_port: (s.ldap_address, s.ldap_port)} if s.ldap_address else {}
 
 
 def waiting(topology: Topology) -> int:
-    """Return how many logins may wait for it on one node: each holds a connection slot."""
+    """Return how many logins may wait for LDAP on one node; each holds a connection slot."""
     return max(2, min(20, topology.direct_connections // 4))
 
 
 def options(s: Settings) -> dict[str, str]:
-    """Return those of a line of pg_hba.conf (PostgreSQL manual, 20.10)."""
+    """Return the LDAP options of a pg_hba.conf line (PostgreSQL manual, 20.10)."""
     tls = {"ldaptls": "1"} if s.ldap_port in STARTTLS_PORTS else {"ldapscheme": "ldaps"}
     found = {"ldapserver": name(s), "ldapport": str(s.ldap_port), **tls}
     if s.ldap_user_dn:
         prefix, _, suffix = s.ldap_user_dn.partition(USERNAME)
         return found | {"ldapprefix": prefix, "ldapsuffix": suffix}
     found |= {"ldapbasedn": s.ldap_base_dn, "ldapsearchfilter": s.ldap_filter}
-    # Not the password: PostgreSQL logs the whole line at each failed login.
+    # Give the password's file name, because PostgreSQL logs the whole line at each failed login.
     account = {"ldapbinddn": s.ldap_bind_dn, "ldapbindpasswd": SECRET}
     return found | (account if s.ldap_bind_dn else {})
 
 
 def method(s: Settings) -> str:
-    """Return the end of that line."""
+    """Return the method and options that end an LDAP line of pg_hba.conf."""
     return " ".join(("ldap", *(f"{key}={identifier(value)}" for key, value in options(s).items())))
 
 
 def refused(s: Settings) -> Iterator[str]:
-    """Yield every contradiction of ``.env`` and ``databases.yml`` about people."""
+    """Yield the errors in the LDAP settings of ``.env`` and in the ``ldap`` and ``dba`` roles."""
     if s.ldap_address:
         yield from (f".env : {problem}" for problem in (*_server(s), *_lookup(s)))
     for role in s.catalog.roles:
@@ -101,7 +101,7 @@ def _lookup(s: Settings) -> Iterator[str]:
 
 
 def _balanced(text: str) -> bool:
-    """Tell one filter in parentheses; those of a value are escaped (RFC 4515)."""
+    """Tell whether the text is one parenthesised filter; values escape theirs (RFC 4515)."""
     count = 1
     while count and text != "\0":
         text, count = re.subn(r"\((?:[^()\0]+=[^()\0]*|[&|]\0+|!\0)\)", "\0", text)
@@ -118,7 +118,7 @@ def _role(s: Settings, role: Role) -> Iterator[str]:
     if not ldap or role.group:
         return
     if role.expires:
-        # VALID UNTIL is the end of a password that PostgreSQL keeps.
+        # VALID UNTIL only applies to a password that PostgreSQL stores.
         yield "expires est sans effet avec ldap : fermez le compte dans l'annuaire"
     if wrong := sorted({*role.name} & {*(NOT_IN_DN if s.ldap_user_dn else NOT_IN_FILTER)}):
         yield f"l'annuaire ne lirait pas « {' '.join(wrong)} » comme une partie du nom"

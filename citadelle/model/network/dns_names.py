@@ -1,7 +1,7 @@
-"""Outside servers given by DNS name: which container calls which, and what it is told.
+"""List the external servers given by DNS name, and configure the containers that call them.
 
-No service asks the DNS. Its /etc/hosts gives the name a fixed virtual address, or it calls a port
-of the relay; docker/pod/resolver.py translates that to the server's current addresses.
+No service queries DNS itself. Either its /etc/hosts maps the name to a fixed virtual address, or it
+calls a port of the relay; docker/pod/resolver.py forwards both to the current addresses.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.networks import subnets
 from citadelle.model.topology.roles import Container, Role
 
-# The account of docker/pod/resolve.
+# docker/pod/resolve runs under this uid.
 RESOLVER_UID = 65533
-# On the packets that the resolver lets out; the other filters accept them by it.
+# The resolver puts this mark on the packets that it allows out; the other filters accept it.
 MARK = 53
-# Of the network `out`: above the addresses of nodes.
+# Virtual addresses start at this host number of the `out` network, above those of the nodes.
 FIRST_VIRTUAL = 110
-# No outside server is there (RFC 6890): this host, loopback, link-local, multicast and reserved.
+# No external server is in these (RFC 6890): this host, loopback, link-local, multicast, reserved.
 RESERVED = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3")
-# By role, the start of the variables (_ADDRESS, _PORT) of the servers that it calls itself.
+# Each role calls these servers directly, named by the prefix of their _ADDRESS and _PORT variables.
 CALLS = {
     Role.LOG: ("syslog",),
     Role.HOLDER: ("alert_mail", "alert_webhook"),
@@ -36,7 +36,7 @@ CALLS = {
 
 @dataclass(frozen=True)
 class Named:
-    """A server; it is called at a ``virtual`` address, or else at the ``relay``'s port."""
+    """A server given by name, reached at a ``virtual`` address or else at a ``relay`` port."""
 
     name: str
     port: int
@@ -57,66 +57,66 @@ def of(topology: Topology, container: Container) -> list[Named]:
         rows = relayed(s).items()
         return [Named(at, port, relay=relay) for relay, (at, port) in rows if is_name(at)]
     return [
-        Named(name, getattr(s, f"{way}_port"), _virtual(s, name))
-        for way in _ways(topology, container)
-        if is_name(name := getattr(s, f"{way}_address"))
+        Named(name, getattr(s, f"{prefix}_port"), _virtual(s, name))
+        for prefix in _prefixes(topology, container)
+        if is_name(name := getattr(s, f"{prefix}_address"))
     ]
 
 
 def resolving(topology: Topology) -> dict[Container, list[Named]]:
-    """Return the containers that ask the DNS, with their servers; none when all are addresses."""
+    """Return the containers that query DNS, each with the servers that it resolves."""
     return {one: found for one in topology.containers if (found := of(topology, one))}
 
 
 def hosts(topology: Topology, container: Container) -> dict[str, str]:
-    """Return a container's lines of /etc/hosts for its outside servers."""
+    """Return a container's /etc/hosts entries for its external servers."""
     s, found = topology.settings, {}
-    for way in _ways(topology, container):
-        address = getattr(s, f"{way}_address")
-        # The log and SFTP clients take an address; the others call the certificate's name.
-        called = address if way in ("syslog", "backup_copy") else s.certified(way)
+    for prefix in _prefixes(topology, container):
+        address = getattr(s, f"{prefix}_address")
+        # The syslog and SFTP clients connect to _ADDRESS; the others use the certificate's name.
+        called = address if prefix in ("syslog", "backup_copy") else s.certified(prefix)
         if address and is_name(called):
             found[called] = _virtual(s, address) if is_name(address) else address
     return found
 
 
 def environment(topology: Topology, container: Container) -> str:
-    """Return OUTSIDE_NAMES, all that docker/pod/resolver.py is told; empty without any name."""
+    """Return OUTSIDE_NAMES, the configuration of docker/pod/resolver.py; empty without names."""
     if not (servers := of(topology, container)):
         return ""
     s, watch = topology.settings, container.role is Role.HOLDER
-    told = {
+    config = {
         "servers": [asdict(server) for server in servers],
         "dns": s.dns_servers,
         "forbidden": [str(network) for network in forbidden(s)],
-        # That pod has other networks: its default route may not lead out.
+        # The monitoring pod has several networks, so its default route may not lead out.
         "source": str(topology.address(container.node, "out")) if watch else "",
     }
-    return json.dumps(told)
+    return json.dumps(config)
 
 
 def forbidden(s: Settings) -> tuple[IPv4Network, ...]:
-    """Return where an answer of the DNS is not followed."""
+    """Return the networks in which a DNS answer is ignored."""
     return (*map(IPv4Network, RESERVED), s.subnet)
 
 
 def is_allowed(s: Settings, address: str) -> bool:
-    """Tell whether an answer of the DNS may be followed."""
+    """Tell whether an address from a DNS answer may be used."""
     return not any(IPv4Address(address) in network for network in forbidden(s))
 
 
 def is_name(address: str) -> bool:
-    """Tell a server given by name from one given by address, or not given."""
+    """Tell whether a server is given by DNS name, rather than by address or not at all."""
     return bool(address) and not is_address(address)
 
 
-def _ways(topology: Topology, container: Container) -> tuple[str, ...]:
+def _prefixes(topology: Topology, container: Container) -> tuple[str, ...]:
     if container.role is Role.HOLDER and container.node not in topology.watch:
         return ()
     return CALLS.get(container.role, ())
 
 
 def _virtual(s: Settings, name: str) -> str:
-    """Return one address for all, but for a webhook that is not on the mail relay."""
+    """Return a name's virtual address; only a webhook apart from the mail relay has a second."""
     second = name == s.alert_webhook_address != s.alert_mail_address
     return str(subnets(s.subnet)["out"][FIRST_VIRTUAL + second])

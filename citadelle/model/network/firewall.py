@@ -1,7 +1,7 @@
-"""What enters each machine and from where: the flow table, with machines for kinds of nodes.
+"""Derive from the flow table the ports that each machine must open, and to which machines.
 
-What two nodes of one machine say to each other stays on its own networks, and the operator's
-commands come through SSH: neither is in it.
+Traffic between two nodes of one machine stays on its own networks, and the operator's commands come
+through SSH, so neither is listed.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.endpoints import PUBLISHED, inner
 from citadelle.model.topology.machine import Machine
 
-# A published port may have another number than the one inside.
+# This maps a container's port variable to its service, whose published port may differ.
 SERVICES = {inner(service): service for service in PUBLISHED}
-# In the place of a machine's name; none has a space.
+# This stands for a machine's name, and cannot clash with one: those have no space.
 VIRTUAL = "adresse virtuelle"
-# What the house's own servers receive, or give.
+# These are the French labels of the site's own servers, by port variable.
 HOUSE = {
     "SYSLOG_PORT": "journaux",
     "BACKUP_COPY_PORT": "copie des sauvegardes",
@@ -32,35 +32,35 @@ DNS = "DNS"
 
 @dataclass(frozen=True)
 class Entrance:
-    """One port of a machine; ``sources`` are the machines that use it, none if anybody may."""
+    """A machine's open port; ``sources`` are the machines that use it (empty: any client)."""
 
     machine: Machine
     port: int
     target: str
     sources: tuple[Machine, ...]
     encryption: str
-    # Not a port of TCP then, but VRRP's number among the protocols of IP.
+    # When this is true, ``port`` is VRRP's IP protocol number, not a TCP port.
     vrrp: bool = False
 
     @property
     def ruled(self) -> bool:
-        """Tell whether a firewall's rule can be written: a name moves, the DNS serves others."""
+        """Tell whether a firewall rule applies: not to the VIP, a DNS server or a DNS name."""
         real = self.machine.name != VIRTUAL
         return real and self.target != DNS and not dns_names.is_name(self.machine.address)
 
 
 def entrances(topology: Topology) -> list[Entrance]:
-    """Return every port that must be open, each once, machine by machine as in the file."""
+    """Return each port that must be open, once, by machine in the order of ``machines.yml``."""
     found: dict[tuple[Machine, int], list[Entrance]] = {}
-    for entrance in _all(topology):
-        found.setdefault((entrance.machine, entrance.port), []).append(entrance)
-    # The collector is in another file: last.
+    for row in _all_ports(topology):
+        found.setdefault((row.machine, row.port), []).append(row)
+    # External servers are not in machines.yml and have no line, so they come last.
     rows = sorted(found, key=lambda key: (not key[0].line, key[0].line, key[1]))
     return [_merged(found[key]) for key in rows]
 
 
 def with_vip(topology: Topology) -> list[Entrance]:
-    """Return `entrances`, and what the virtual address adds: VRRP, then its own ports."""
+    """Return `open_ports`, plus VRRP and the ports of the virtual address."""
     found, candidates = entrances(topology), [*map(topology.machine, topology.vip_nodes)]
     for node, machine in zip(topology.vip_nodes, candidates, strict=True):
         peers = tuple(other for other in candidates if other != machine)
@@ -74,14 +74,14 @@ def with_vip(topology: Topology) -> list[Entrance]:
 
 
 def _merged(rows: Sequence[Entrance]) -> Entrance:
-    """Return one entrance for all that is said by one port."""
+    """Merge the rows of one port into one row that has all their sources."""
     anybody = not all(row.sources for row in rows)
     sources = {machine for row in rows for machine in row.sources}
     ordered = sorted(sources, key=lambda machine: machine.line)
     return replace(rows[0], sources=() if anybody else tuple(ordered))
 
 
-def _all(topology: Topology) -> Iterator[Entrance]:
+def _all_ports(topology: Topology) -> Iterator[Entrance]:
     for flow in FLOWS:
         for target, machine in _targets(topology, flow):
             everywhere = map(topology.machine, topology.of(flow.source))
@@ -105,7 +105,7 @@ def _lookups(topology: Topology) -> Iterator[Entrance]:
 
 
 def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:
-    """Return the nodes that a flow goes to, with their machines; or the house's collector."""
+    """Return a flow's target nodes with their machines, or its external server."""
     if flow.target != "collector":
         return [(node, topology.machine(node)) for node in topology.of(flow.target)]
     address = flow.collector(topology)

@@ -1,4 +1,4 @@
-"""The flow table: every conversation that may cross a network of the cluster, and no other.
+"""Define the flow table: the only connections that may cross a network of the cluster.
 
 Tests, the documentation's flow matrix and the packet capture are derived from it.
 """
@@ -13,23 +13,23 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.networks import ATTACHED
 
-# Behind these ports PostgreSQL's protocol is spoken: TLS is asked for by an 8-byte SSLRequest.
+# These ports speak PostgreSQL's protocol, in which an 8-byte SSLRequest asks for TLS.
 POSTGRES_PORTS = (
     *("PG_PORT", "HAPROXY_RW_PORT", "HAPROXY_RO_PORT", "PGBOUNCER_PORT"),
     "IMPORT_PORT",
 )
-# Whose place an address is that no node has: inside the network, the tools container or who keeps
-# a PostgreSQL's log; then the host's, and beyond it. On the network between HAProxy and PgBouncer
-# nobody else has business.
+# These give, by network, the kind of an address that no node has. Inside a subnet, it is the tools
+# container, a client or a log container; the second table is for the bridge and beyond. No such
+# address belongs on `pool`, between HAProxy and PgBouncer.
 STRANGERS = {"dcs": "tools", "pg": "tools", "front": "client", "out": "pg"}
 HOSTS = STRANGERS | {"out": "collector"}
-# Who may be anywhere: applications, and what the house collects logs and alerts with.
+# These kinds may have any address: applications, and the site's own servers (logs, alerts...).
 ELSEWHERE = ("client", "collector")
 
 
 @dataclass(frozen=True)
 class Flow:
-    """Who talks to whom: kinds of nodes, network, port variable, encryption and proof."""
+    """An allowed connection: node kinds, network, port variable, encryption, authentication."""
 
     source: str
     target: str
@@ -48,7 +48,7 @@ class Flow:
         return int(getattr(topology.settings, self.port.lower()))
 
     def collector(self, topology: Topology) -> str:
-        """Return the address of the house's own server that a flow goes to, if .env names one."""
+        """Return the address of the external server that this flow targets; it may be empty."""
         return str(getattr(topology.settings, self.port.lower().replace("_port", "_address")))
 
 
@@ -146,7 +146,7 @@ FLOWS = (
     Flow("watch", "collector", "out", "ALERT_WEBHOOK_PORT", "HTTPS", "certificat + jeton"),
     Flow("backup", "collector", "out", "BACKUP_COPY_PORT", "SSH (SFTP)", "clé SSH de chaque côté"),
     Flow("backup", "collector", "out", "BACKUP_S3_PORT", "HTTPS", "certificat + signature S3"),
-    # By a container that leads there, and nowhere else.
+    # These go through the relay container, which can reach nothing but its configured servers.
     *(
         Flow("pg", "collector", network, "IMPORT_PORT", "TLS de bout en bout", "SCRAM lié au TLS")
         for network in ("pg", "out")
@@ -156,8 +156,8 @@ FLOWS = (
         for net in ("pg", "out")
     ),
 )
-# Only for servers given by name (model/network/dns_names.py). Apart from FLOWS, which is all TCP,
-# encrypted, and on ports of .env.
+# DNS lookups only occur for servers given by name (model/network/dns_names.py). They are kept out
+# of FLOWS, whose rows are all TCP, encrypted, and on ports set in .env.
 DNS_PORT = 53
 LOOKUPS = tuple(
     Flow(kind, "dns", "out", str(DNS_PORT), "aucun (UDP et TCP)", "aucune")
@@ -171,7 +171,7 @@ def published(kind: str) -> tuple[str, ...]:
 
 
 def outside(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
-    """Return the port and the address of each outside server that nodes call by its address."""
+    """Return the port and address of each external server that this kind calls by IP address."""
     flows = (flow for flow in FLOWS if (flow.source, flow.target) == (kind, "collector"))
     found = ((flow.number(topology), flow.collector(topology)) for flow in flows)
     return [(port, IPv4Address(address)) for port, address in found if is_address(address)]
@@ -179,14 +179,14 @@ def outside(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
 
 @dataclass(frozen=True)
 class Party:
-    """One end of a conversation; ``kind`` is as in the table, empty when nobody belongs there."""
+    """One end of a connection; ``kind`` is as in FLOWS, or empty for an unexpected address."""
 
     name: str
     kind: str
 
 
 def party(topology: Topology, network: str, address: IPv4Address | IPv6Address) -> Party:
-    """Return who has an address on a network."""
+    """Identify the node or other party that has an address on a network."""
     if network == "pg" and address == topology.address("import", "pg"):
         return Party("import", "collector")
     for node in topology.nodes:

@@ -1,9 +1,9 @@
-"""The doors: every TLS port that a network of the cluster reaches, and what each one asks for.
+"""List the TLS listeners on the cluster's networks, with their client checks and TLS versions.
 
-One row per target and port of the flow table (:mod:`citadelle.model.network.flows`). Tests try
-every certificate of the inventory at every door; the audit and the documentation read the same
-rows. What listens on a loopback only (Patroni, PostgreSQL and etcd inside their own pod,
-PgBouncer's health check) is no door: no network leads there.
+There is one listener per target and port of the flow table (:mod:`citadelle.model.network.flows`).
+The tests try every certificate on every listener; the audit and the documentation read the same
+rows. Loopback-only ports are left out, since no network reaches them: those of Patroni, PostgreSQL
+and etcd inside their pod, and PgBouncer's health check.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from citadelle.model.topology.roles import Role
 
 
 class Protocol(StrEnum):
-    """What the first bytes of a connection must be."""
+    """The way in which a connection to a listener starts."""
 
     TLS = "tls"
     POSTGRES = "postgres"  # an SSLRequest, then TLS
 
 
 class Demand(StrEnum):
-    """When a door wants to see a client's certificate."""
+    """Whether a listener asks for a client certificate."""
 
     REQUIRED = "exigé"  # the handshake fails without one
     OPTIONAL = "facultatif"  # the handshake fails with a wrong one
@@ -34,7 +34,7 @@ class Demand(StrEnum):
 
 @dataclass(frozen=True)
 class Place:
-    """One address at which a door of a node is found."""
+    """An address and port at which a node's listener is reached."""
 
     node: str
     host: str
@@ -43,13 +43,13 @@ class Place:
 
 @dataclass(frozen=True)
 class Listener:
-    """A port, its certificates on both sides, and who guards it.
+    """A TLS port, with the certificates that it presents and accepts.
 
-    ``port`` is a variable of ``.env``. ``client_plane`` is the only authority whose clients pass
-    the handshake, None when there is none; of them, ``accepts`` names the kinds that are served
-    anything afterwards. ``guard`` is the role whose TLS it is, and whose log shows a refused
-    handshake. ``service`` is the published one (``Topology.endpoint``), if any. ``sources`` is
-    the only kind of node whose addresses are served at all, None for every address.
+    ``port`` is a variable of ``.env``. ``client_plane`` is the only plane whose clients pass the
+    handshake, or None; ``accepts`` names the kinds of those clients that are then served. ``guard``
+    is the role that terminates TLS and logs a refused handshake. ``service`` is the published
+    service (``Topology.endpoint``), if any. ``sources`` is the only kind of node whose addresses
+    are served; None allows every address.
     """
 
     name: str
@@ -67,30 +67,30 @@ class Listener:
 
     @property
     def end_to_end(self) -> bool:
-        """Tell whether the node carries a TLS that ends in a pod behind it."""
+        """Tell whether the node passes TLS through to a PostgreSQL pod behind it."""
         return self.guard is Role.PG and self.kind != "pg"
 
     def passes(self, certificate: Certificate) -> bool:
-        """Tell whether the certificate of the inventory is good enough for the handshake."""
+        """Tell whether a client with this certificate passes the handshake."""
         return certificate.plane == self.client_plane and certificate.client
 
     def served(self, topology: Topology) -> tuple[str, ...]:
-        """Return the names of the clients' certificates that are served anything."""
+        """Return the names of the client certificates that are served after the handshake."""
         return tuple(name for kind in self.accepts for name in _CLIENTS[kind](topology))
 
     def shows(self, topology: Topology, node: str) -> tuple[str, ...]:
-        """Return the names, in the server plane, of the certificates seen at a node's door."""
+        """Return the names of the server certificates that a node's listener may present."""
         return topology.pg if self.end_to_end else (node,)
 
     def guards(self, topology: Topology, node: str) -> tuple[str, ...]:
-        """Return the containers in one of whose logs a refused handshake is found."""
+        """Return the containers, one of which logs a handshake refused at this node."""
         homes = self.shows(topology, node)
         return tuple(
             c.name for c in topology.containers if c.role is self.guard and c.node in homes
         )
 
     def places(self, topology: Topology) -> tuple[Place, ...]:
-        """Return where the door is found: each node's address, then the published ports."""
+        """Return the listener's addresses: each node's own, then the published ones."""
         port = getattr(topology.settings, self.port.lower())
         return (
             *(Place(n, topology.inside(n, self.network), port) for n in topology.of(self.kind)),
@@ -112,7 +112,7 @@ def _mutual(  # noqa: PLR0913  # a row of the table
     accepts: tuple[str, ...],
     guard: Role,
 ) -> Listener:
-    """Return a door where both sides prove themselves within one plane."""
+    """Return a mutual TLS listener whose server and clients share one plane."""
     tls, required = Protocol.TLS, Demand.REQUIRED
     return Listener(name, kind, network, port, tls, plane, plane, required, accepts, guard)
 
@@ -126,9 +126,9 @@ def _postgresql(
     service: str | None = None,
     sources: str | None = None,
 ) -> Listener:
-    """Return a door behind which PostgreSQL itself does the TLS.
+    """Return a listener whose TLS is terminated by PostgreSQL.
 
-    It serves no certificate for itself: a role, its address and its password are asked too.
+    A certificate alone grants nothing: the role, its address and its password are checked too.
     """
     protocol, optional = Protocol.POSTGRES, Demand.OPTIONAL
     planes = ("server", "pg-client")
@@ -138,25 +138,25 @@ def _postgresql(
 
 
 def _pgbackrest(name: str, kind: str, port: str, *, accepts: str, guard: Role) -> Listener:
-    """Return a door of pgBackRest, which lets anybody in to be told that it is there (a ping)."""
+    """Return a pgBackRest listener, which answers a ping without a client certificate."""
     planes, optional = ("backup", "backup"), Demand.OPTIONAL
     return Listener(name, kind, "pg", port, Protocol.TLS, *planes, optional, (accepts,), guard)
 
 
 def _metrics(name: str, kind: str, network: str, port: str, guard: Role = Role.METRICS) -> Listener:
-    """Return a door that shows measures, to one certificate alone."""
+    """Return a metrics listener, which serves only the monitoring certificate."""
     return _mutual(name, kind, network, port, plane="admin", accepts=("watch",), guard=guard)
 
 
 def _page(service: str, kind: str, port: str, guard: Role) -> Listener:
-    """Return a published page for browsers: a password, no certificate."""
+    """Return a published HTTPS page, which asks for a password and not for a certificate."""
     never = Demand.NEVER
     return Listener(
         service, kind, "front", port, Protocol.TLS, "admin", None, never, (), guard, service
     )
 
 
-# The names of the certificates of each kind of client that a door may accept.
+# This gives the certificate names of each kind of client that a listener may accept.
 _CLIENTS: dict[str, Callable[[Topology], tuple[str, ...]]] = {
     "etcd": lambda topology: topology.etcd,
     "haproxy": lambda topology: topology.haproxy,
@@ -209,7 +209,7 @@ LISTENERS = (
     _postgresql("ro-pool", "haproxy", "pool", "HAPROXY_RO_PORT", sources="pgbouncer"),
     _postgresql("rw", "haproxy", "front", "HAPROXY_RW_PORT", service="rw"),
     _postgresql("ro", "haproxy", "front", "HAPROXY_RO_PORT", service="ro"),
-    # PgBouncer asks for a certificate and knows no authority: whatever is shown is refused.
+    # PgBouncer asks for a client certificate but trusts no CA, so it refuses any that is presented.
     Listener(
         "pgbouncer",
         "pgbouncer",

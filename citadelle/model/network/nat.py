@@ -1,9 +1,9 @@
-"""How a pod reaches those of other machines, and they it, under the addresses that all know.
+"""Compute the NAT rules by which a pod talks to the pods of other machines.
 
-Addresses are the same on every machine, and each has the networks of the laboratory; one more leads
-out. The pod's packet filter (config/pod/machines.conf.j2) puts the machine's address in the place
-of a node's when a packet leaves, and back when it comes: no other file knows where a node is, and
-one that moves, joins or leaves restarts nobody.
+Every machine has the same internal networks and node addresses as a single-machine cluster, and one
+more network leads out. The pod's packet filter (config/pod/machines.conf.j2) replaces a node's
+address with its machine's on the way out, and the reverse on the way in. No other file knows where
+a node is, so one that moves, joins or leaves restarts no other.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from citadelle.model.topology.networks import ATTACHED
 
 @dataclass(frozen=True)
 class Entry:
-    """A port of the pod that other machines use: ``names`` are who each one is, if it is one."""
+    """A pod's port that other machines use; ``names`` maps each to its node, if unambiguous."""
 
     port: int
     address: IPv4Address
@@ -30,19 +30,19 @@ class Entry:
 
 @dataclass(frozen=True)
 class Links:
-    """What a pod's filter translates and lets out; ``inner`` are the networks that lead nowhere."""
+    """A pod's translations and allowed egress; ``inner`` are its networks with no route out."""
 
     front: IPv4Address
     inner: tuple[IPv4Network, ...]
-    # By address of a node, that of its machine.
+    # This maps a remote node's address to its machine's.
     nodes: dict[IPv4Address, IPv4Address]
-    # By port, who may be called.
+    # This gives, by port, the addresses that the pod may connect to.
     ways: dict[int, list[IPv4Address]]
     entries: tuple[Entry, ...]
 
 
 def links(topology: Topology, own: str) -> Links | None:
-    """Return those of a node's pod; None when no network of it leads anywhere."""
+    """Return the rules of a node's pod; None when none of its networks leads out."""
     kind = kind_of(own)
     leading = {"out"} | ({"front"} if topology.several else set())
     if not leading & {*topology.networks(kind)}:
@@ -52,8 +52,8 @@ def links(topology: Topology, own: str) -> Links | None:
         for flow in FLOWS
         if topology.several and flow.source == kind and flow.target in KINDS
         for node in topology.of(flow.target)
-        # `front` leads to other machines, and to those of this one that are on it too.
-        if flow.network == "front" or node in _elsewhere(topology, flow.target, own)
+        # `front` leads to other machines, and also to the local nodes attached to it.
+        if flow.network == "front" or node in _on_other_machines(topology, flow.target, own)
     ]
     ways: dict[int, list[IPv4Address]] = {}
     for flow, node in calls:
@@ -66,32 +66,32 @@ def links(topology: Topology, own: str) -> Links | None:
         {
             topology.address(node, flow.network): topology.seen(node, flow.network, own)
             for flow, node in calls
-            # A pooler chooses among load balancers by itself (config/pgbouncer/nftables.conf.j2).
+            # A pooler's own filter picks the load balancer (config/pgbouncer/nftables.conf.j2).
             if flow.target != "haproxy" and topology.machine(node) != topology.machine(own)
         },
         ways,
-        tuple(_entries(topology, own)),
+        tuple(_inbound_ports(topology, own)),
     )
 
 
-def _elsewhere(topology: Topology, kind: str, own: str) -> list[str]:
+def _on_other_machines(topology: Topology, kind: str, own: str) -> list[str]:
     machine = topology.machine(own)
     return [node for node in topology.of(kind) if topology.machine(node) != machine]
 
 
-def _entries(topology: Topology, own: str) -> Iterator[Entry]:
-    """Yield the ports of the pod on the networks of its machine alone, with who uses them."""
+def _inbound_ports(topology: Topology, own: str) -> Iterator[Entry]:
+    """Yield the pod's ports on machine-local networks, with the machines that use them."""
     flows = [f for f in FLOWS if f.target == kind_of(own) and f.source in KINDS]
     for port in dict.fromkeys(flow.port for flow in flows):
         same = [flow for flow in flows if flow.port == port]
         names = {
             topology.seen(node, flow.network, own): topology.address(node, flow.network)
             for flow in same
-            for node in _elsewhere(topology, flow.source, own)
+            for node in _on_other_machines(topology, flow.source, own)
         }
-        # On `front` and `pool` the service itself listens where the machine's port leads.
+        # On `front` and `pool`, the service already listens where the published port leads.
         if names and (network := same[0].network) not in ("pool", "front"):
-            # Two kinds of nodes come from one machine: nobody can tell which one it is.
+            # With several kinds of source nodes, a machine's address does not identify one.
             known = names if len(same) == 1 else {}
             number, address = same[0].number(topology), topology.address(own, network)
             yield Entry(number, address, tuple(names), known)

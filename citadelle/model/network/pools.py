@@ -1,4 +1,4 @@
-"""What the poolers offer their clients: three entries for each database."""
+"""Compute PgBouncer's database entries, three for each database, and their pool sizes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from citadelle.model.catalog import LISTING
 from citadelle.model.parsing.quoting import entry, literal
 from citadelle.model.topology import Topology
 
-# Of a pooler's session connections: what one entry may hold, and from where they are short.
+# One entry may hold the first share of a pooler's session connections; above the second share, they
+# are running short.
 ENTRY_SHARE, CROWDED = 0.75, 0.8
 # The default size of HikariCP's and node-postgres's pools.
 USUAL_POOL = 10
@@ -18,7 +19,7 @@ USUAL_POOL = 10
 
 @dataclass(frozen=True)
 class Entry:
-    """One line of databases.ini: ``most`` connections in all, ``size`` a role (0: by need)."""
+    """A line of databases.ini: ``most`` connections in all, ``size`` per role (0: on demand)."""
 
     name: str
     database: str
@@ -30,12 +31,12 @@ class Entry:
 
     @property
     def shares_sessions(self) -> bool:
-        """Whether it takes its connections from the pooler's `SessionRoom`."""
+        """Whether it takes its connections from the pooler's `SessionCapacity`."""
         return self.session and not self.size
 
     @property
     def connect_query(self) -> str:
-        """What tells PostgreSQL (docker/extension) which pool a connection is in."""
+        """The SQL that tells PostgreSQL (docker/extension) which pool a connection belongs to."""
         if self.session:
             return "SET citadelle.session_pool = on"
         return (
@@ -47,31 +48,31 @@ class Entry:
 
 @dataclass(frozen=True)
 class SessionRoom:
-    """The connections of one pooler's session entries: all together, and each at most."""
+    """A pooler's session connections: ``shared`` by all entries, ``ceiling`` for one entry."""
 
     shared: int
     ceiling: int
 
 
 def session_room(topology: Topology) -> SessionRoom:
-    """Return it: the poolers divide among them the places that direct clients may also take."""
+    """Return one pooler's session capacity: the poolers split the direct connection slots."""
     s = topology.settings
     shared = max(topology.direct_connections // len(topology.pgbouncer), s.pgbouncer_pool_size)
     return SessionRoom(shared, max(int(shared * ENTRY_SHARE), s.pool_ceiling, s.pgbouncer_sessions))
 
 
 def connections_needed(topology: Topology, clients: Sequence[int]) -> int:
-    """Return a PG_MAX_CONNECTIONS at which one pooler serves so many session clients by entry."""
-    room, now = session_room(topology), topology.settings.pg_max_connections
+    """Return the PG_MAX_CONNECTIONS that lets one pooler serve these session clients by entry."""
+    capacity, now = session_room(topology), topology.settings.pg_max_connections
     total, largest = (math.ceil(n / CROWDED) for n in (sum(clients), max(clients, default=0)))
-    if total <= room.shared and largest <= room.ceiling:
+    if total <= capacity.shared and largest <= capacity.ceiling:
         return now
     shared = max(total, math.ceil(largest / ENTRY_SHARE))
     return now - topology.direct_connections + shared * len(topology.pgbouncer)
 
 
 def entries(topology: Topology) -> list[Entry]:
-    """Return them, but for the poolers' own lookups."""
+    """Return the entries of databases.ini, except the one for password lookups."""
     s, sessions = topology.settings, session_room(topology).ceiling
     found, rw, ro = [], s.haproxy_rw_port, s.haproxy_ro_port
     shared = s.pooler_connections - s.lookup_connections - s.pgbouncer_sessions
@@ -85,6 +86,6 @@ def entries(topology: Topology) -> list[Entry]:
             Entry(entry(name, "_session"), name, rw, True, 0, sessions),
         ]
     if any(role.list_databases for role in s.catalog.roles):
-        # By need: Tryton opens a second connection there while its first is in a transaction.
+        # It grows on demand: Tryton opens a second connection while its first is in a transaction.
         found.append(Entry(LISTING, LISTING, rw, False, 0, shared))
     return found

@@ -1,17 +1,17 @@
-"""The virtual address (VIRTUAL_ADDRESS): where it leads on a machine, and what keepalived is told.
+"""Compute the port forwarding and the keepalived configuration of VIRTUAL_ADDRESS.
 
-Who may hold it is ``Topology.vip_nodes``.
+``Topology.vip_nodes`` lists the load balancers whose machine may hold the address.
 """
 
 from __future__ import annotations
 
 from citadelle.model.topology import Topology
 
-# VRRP's number among the protocols of IP, and its highest router identifier (RFC 5798, 5.1, 5.2).
+# These are VRRP's IP protocol number and its highest router identifier (RFC 5798, 5.1, 5.2).
 VRRP, LAST_ROUTER = 112, 255
-# Of the first candidate; the higher, the sooner it speaks when the holder is silent.
+# This is the first candidate's VRRP priority; a higher one takes over sooner from a silent master.
 FIRST_PRIORITY, PRIORITY_STEP = 200, 20
-# On each of its containers: the address that it was made for.
+# This label on each keepalived container records the address that it was created for.
 LABEL = "fr.citadelle.address"
 
 
@@ -21,19 +21,19 @@ def container(node: str) -> str:
 
 
 def table(topology: Topology) -> str:
-    """Return the name of its table of nftables: clusters may share a machine, not an address."""
+    """Return the nftables table's name, made from the address: clusters may share a machine."""
     return f"citadelle_{topology.vip.replace('.', '_')}"
 
 
 def ports(topology: Topology) -> dict[int, str]:
-    """Return the ports that it serves, each with the kind of node behind it."""
+    """Return the ports of the virtual address, each with the kind of node behind it."""
     s = topology.settings
     balanced = dict.fromkeys((s.haproxy_rw_port, s.haproxy_ro_port), "haproxy")
     return balanced | {s.pgbouncer_port: "pgbouncer"}
 
 
 def forwards(topology: Topology, node: str) -> dict[int, str]:
-    """Return where each port leads on a load balancer's machine: where Docker's own do."""
+    """Return each port's target on a load balancer's machine, the same as Docker's."""
     nodes = {"haproxy": node, "pgbouncer": _pooler(topology, node)}
     return {
         port: f"{topology.address(nodes[kind], 'front')}:{port}"
@@ -46,7 +46,7 @@ def _pooler(topology: Topology, node: str) -> str:
 
 
 def given(topology: Topology, node: str) -> dict[str, object]:
-    """Return the values of config/keepalived/ for the machine of a load balancer."""
+    """Return the variables of the config/keepalived/ templates for a load balancer's machine."""
     s, ranked = topology.settings, sorted(topology.vip_nodes, key=topology.is_remote)
     leads = forwards(topology, node)
     return {

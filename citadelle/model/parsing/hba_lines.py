@@ -1,7 +1,6 @@
-"""Lines that an operator adds to pg_hba.conf (PG_HBA_EXTRA).
+"""Parse PG_HBA_EXTRA, the rules that an operator adds to pg_hba.conf.
 
-Only what keeps the cluster's promises: TLS, and a proof that resists (PostgreSQL 17 manual, 20.1
-and 20.3).
+A rule must require TLS and strong authentication (PostgreSQL 17 manual, 20.1 and 20.3).
 """
 
 from __future__ import annotations
@@ -10,19 +9,19 @@ import re
 from collections.abc import Collection
 from ipaddress import IPv4Network
 
-# Words of pg_hba.conf and of GRANT: no names.
+# These are keywords of pg_hba.conf or of GRANT, so they cannot be names.
 KEYWORDS = frozenset(
     {"all", "none", "public", "replication", "sameuser", "samerole", "samegroup"}
     | {"current_role", "current_user", "session_user"}
 )
-# Names that need no quotes here; with a plus, the members of a group.
+# These names need no quotes in pg_hba.conf; a leading plus means the members of a group.
 NAME = re.compile(r"\+?\w[\w.@$-]{0,62}")
 METHODS = ("scram-sha-256", "cert", "reject")
 OPTIONS = ("clientcert=verify-ca", "clientcert=verify-full")
 
 
 def lines(value: str) -> tuple[str, ...]:
-    """Return the lines, parted by semicolons; raise ValueError, in French, for a weak one."""
+    """Parse semicolon-separated rules; raise ValueError, in French, for a weak or invalid one."""
     found = (" ".join(line.split()) for line in value.split(";"))
     return tuple(_line(line) for line in found if line)
 
@@ -41,7 +40,7 @@ def _line(line: str) -> str:
             raise ValueError(f"« {line} » : « {name} » refusé, nommez bases et rôles")
     _options(line, method, options)
     if network != "all" or method != "reject":
-        # PostgreSQL reads an address without a length as the first word of two.
+        # PostgreSQL would expect a netmask column after an address without a prefix length.
         words[3] = str(_client_network(line, network))
     return " ".join(words)
 
@@ -49,7 +48,7 @@ def _line(line: str) -> str:
 def _options(line: str, method: str, options: Collection[str]) -> None:
     if unknown := set(options) - set(OPTIONS):
         raise ValueError(f"« {line} » : option refusée « {unknown.pop()} »")
-    # PostgreSQL refuses the whole file then, at its next start too (parse_hba_auth_opt in hba.c).
+    # PostgreSQL would refuse the whole file, at its next start too (parse_hba_auth_opt in hba.c).
     if method == "cert" and "clientcert=verify-ca" in options:
         raise ValueError(f"« {line} » : « cert » vérifie le nom, donc clientcert=verify-full")
 

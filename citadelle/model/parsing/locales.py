@@ -1,4 +1,4 @@
-"""The libc locales that the image has (docker/Dockerfile), and what stands for the others."""
+"""Map locale names to the libc locales of the image (docker/Dockerfile), or else to ICU."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from citadelle.model.parsing import spelling
 
-# By PostgreSQL's encoding: libc's name for it, and the territories.
+# Each PostgreSQL encoding maps to its libc name and to the locales installed for it.
 SHIPPED = {
     "UTF8": ("UTF-8", ("C", "fr_FR", "fr_BE", "fr_CA", "fr_CH", "fr_LU", "en_US", "en_GB")),
     "LATIN1": ("ISO-8859-1", ("fr_FR", "en_US")),
@@ -25,7 +25,7 @@ def _stem(name: str) -> str:
 
 
 def libc(name: str, encoding: str) -> str:
-    """Return the image's name for a libc locale in this encoding; nothing if it has none."""
+    """Return the image's name for a libc locale in this encoding; empty if it is missing."""
     if name.upper() in ("C", "POSIX"):
         return "C"
     charset, known = SHIPPED.get(encoding or "UTF8", ("", ()))
@@ -38,7 +38,7 @@ def letters(encoding: str) -> str:
 
 
 def icu(name: str) -> str:
-    """Return the language tag for a locale of libc or of Windows; the root's if it is unknown."""
+    """Return the ICU language tag of a libc or Windows locale; ``und`` if it is unknown."""
     language, _, country = _stem(name).lower().partition("_")
     if language in LANGUAGES:
         return "-".join(filter(None, (LANGUAGES[language], COUNTRIES.get(country))))
@@ -49,7 +49,7 @@ def icu(name: str) -> str:
 
 
 def collation(name: str, encoding: str) -> str:
-    """Return what pg_catalog calls, here, one of the collations that it had on another server."""
+    """Return the local pg_catalog name of a collation that comes from another server."""
     if name.endswith("-x-icu") or not re.match(r"C\.|[a-z]{2,3}(?:[_-][A-Z]|$)|[A-Z][a-z]+_", name):
         return name
     if found := libc(name, encoding):

@@ -1,4 +1,4 @@
-"""The kinds of variables of ``.env`` that name a place on a network."""
+"""Define the ``.env`` field types for addresses, DNS names, mailboxes and subnets."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from citadelle.model.parsing.variables import Secret, kind, listed
 LABEL = r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 HOST_NAME = re.compile(rf"({LABEL}\.)*(?!\d+\Z){LABEL}")
 HOST_NAME_LENGTH = 253
-# resolv.conf(5) takes no more.
+# resolv.conf(5) accepts no more name servers than this.
 RESOLVERS = 3
-# Without the forms that no administrator uses (RFC 5321, 4.1.2: quoted strings, literal addresses).
+# This omits the rare forms of RFC 5321, 4.1.2: quoted strings and address literals.
 MAILBOX = re.compile(r"[A-Za-z0-9._%+-]+@[A-Za-z0-9.-]+")
 URL_PATH = re.compile(r"/([A-Za-z0-9._~!$&*+,;=@/?-]|%[0-9A-Fa-f]{2})*")
 
@@ -34,12 +34,12 @@ def names() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def is_host_name(text: str) -> bool:
-    """Tell a DNS name from anything else (RFC 1123, 2.1)."""
+    """Tell whether the text is a valid DNS name (RFC 1123, 2.1)."""
     return len(text) <= HOST_NAME_LENGTH and HOST_NAME.fullmatch(text) is not None
 
 
 def is_address(text: str) -> bool:
-    """Tell an IPv4 address from a name, or from a wrong address."""
+    """Tell whether the text is a valid IPv4 address."""
     try:
         IPv4Address(text)
     except AddressValueError:
@@ -59,7 +59,7 @@ def host_name(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass 
 
 
 def server() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for an outside server, possibly none."""
+    """Return a field for an external server's name or address, which may be empty."""
     return kind("address", lambda value: value and name_or_address(value))
 
 
@@ -72,7 +72,7 @@ def name_or_address(value: str) -> str:
 
 
 def is_loopback(server: str) -> bool:
-    """Tell a name or an address by which a container would call itself."""
+    """Tell whether a name or an address is loopback, by which a container would call itself."""
     return server == "localhost" or (is_address(server) and server.startswith("127."))
 
 
@@ -103,7 +103,7 @@ def address(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass fi
 
 
 def mailboxes() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for comma-separated addresses of mail, possibly none."""
+    """Return a field for comma-separated email addresses, possibly none."""
 
     def parse(value: str) -> tuple[str, ...]:
         items = listed(value)
@@ -116,7 +116,7 @@ def mailboxes() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def url_path() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for what follows the host in an address of the web: it may hold a secret."""
+    """Return a field for the path of a URL; it is a `Secret`, since it may hold a token."""
 
     def parse(value: str) -> Secret:
         if not URL_PATH.fullmatch(value):

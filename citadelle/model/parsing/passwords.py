@@ -1,4 +1,4 @@
-"""What a secret of the cluster may hold, and how each format writes it."""
+"""Validate the cluster's secrets, and escape them for each file format."""
 
 from __future__ import annotations
 
@@ -7,24 +7,23 @@ import re
 
 from jinja2.utils import htmlsafe_json_dumps
 
-# 128 bits with the 64-letter alphabet of `env.py` take 22 letters; 20 is the floor that the
-# project asks of secrets chosen by hand.
+# 128 bits take 22 characters of `env.ALPHABET`; a secret that an operator chooses needs 20.
 MIN_LENGTH = 20
-# Letters that need no quoting in .env, YAML, SQL, INI files and URLs.
+# These characters need no quoting in .env, YAML, SQL, INI files and URLs.
 PLAIN = re.compile(r"[A-Za-z0-9._~-]+")
 # Beyond ASCII, SCRAM normalises a password (RFC 4013) and HTTP Basic has no fixed encoding
 # (RFC 7617, 2.1): the same letters would not always be the same secret.
 PRINTABLE = re.compile(r"[ -~]*")
-# etcd and Prometheus keep a bcrypt hash, which takes no longer password.
+# etcd and Prometheus store a bcrypt hash, which accepts no longer password than this.
 BCRYPT_BYTES = 72
 # Patroni writes the passwords of its roles inside « DO $$ … $$ » (create_or_update_role, 4.1).
 DOLLAR_QUOTE = "$$"
-# PostgreSQL and PgBouncer take what begins so for the verifier of another password.
+# PostgreSQL and PgBouncer read a text with this prefix as a SCRAM verifier, not as a password.
 VERIFIER = "SCRAM-SHA-256$"
 
 
 def check(value: str, *, bcrypt: bool, patroni_role: bool) -> None:
-    """Raise ValueError, in French and without the secret, for one that is weak or cannot serve."""
+    """Raise ValueError, in French and without the secret, if it is weak or unusable."""
     if len(value) < MIN_LENGTH:
         raise ValueError(f"secret trop court ({len(value)} < {MIN_LENGTH} caractères)")
     if not PRINTABLE.fullmatch(value):
@@ -47,17 +46,17 @@ def check(value: str, *, bcrypt: bool, patroni_role: bool) -> None:
 
 
 def pgpass(value: str) -> str:
-    """Return a field of a password file (PostgreSQL manual, 32.16)."""
+    """Escape a field of a password file (PostgreSQL manual, 32.16)."""
     return value.replace("\\", "\\\\").replace(":", "\\:")
 
 
 def userlist(value: str) -> str:
-    """Return what stands between double quotes in PgBouncer's ``auth_file``."""
+    """Escape a double-quoted value of PgBouncer's ``auth_file``."""
     return value.replace('"', '""')
 
 
 def written(value: str) -> list[str]:
-    """Return a secret as it is, and as files, statements and messages escape it; longest first."""
+    """Return a secret, raw and as files, SQL and messages escape it, longest form first."""
     found = {
         value,
         pgpass(value),

@@ -1,7 +1,7 @@
-"""Parse PG_SETTINGS, the PostgreSQL settings that an operator chooses.
+"""Parse, normalise and format PG_SETTINGS, the PostgreSQL settings that an operator chooses.
 
-All are open but those that hold a promise, or that have a variable of their own. They go to
-postgresql.base.conf, or to Patroni's shared configuration when it takes them from nowhere else.
+Any setting is allowed unless a guarantee of the cluster depends on it or it has its own variable.
+They go to postgresql.base.conf, or to Patroni's dynamic configuration if Patroni requires it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from citadelle.model.parsing import pg_values
 Chosen = tuple[tuple[str, str], ...]
 MIB = 2**20
 
-# Names, as patterns, and the variable of .env that sets them.
+# Each pattern of setting names maps to the variable of .env that sets them.
 VARIABLES = {
     "max_connections": "PG_MAX_CONNECTIONS",
     "shared_buffers": "PG_SHARED_BUFFERS_MB",
@@ -25,7 +25,7 @@ VARIABLES = {
     "synchron(ous|ized)_standby_(names|slots)": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",
     r"pgaudit\..+": "TRACE_READS et TRACE_WRITES",
 }
-# Names, as patterns, and the promise that another value would break.
+# Each pattern of setting names maps to the guarantee that another value would break.
 REFUSED = {
     r"include(_dir|_if_exists)?|(config|hba|ident|external_pid)_file|data_directory"
     r"|allow_alter_system": "la configuration ne vient que des fichiers livrés",
@@ -59,7 +59,7 @@ REFUSED = {
         "il changerait aussi les sessions du cluster ; donnez-le au rôle (ALTER ROLE … SET)"
     ),
 }
-# Values, as patterns, of settings that are open otherwise.
+# These settings are allowed, except for the values that match the pattern.
 REFUSED_VALUES = {
     "max_slot_wal_keep_size": ("-.*", "un réplica absent remplirait le disque du primaire"),
     "wal_level": ("minimal", "ni réplica ni sauvegarde continue avec ce niveau"),
@@ -73,9 +73,9 @@ REFUSED_VALUES = {
     ),
 }
 
-# What Patroni only takes from its shared configuration (ConfigHandler.CMDLINE_OPTIONS, 4.1.5), as
-# pg_settings.setting spells it: the cluster's default, and the least. Patroni ignores less, without
-# an error; nine nodes need ten senders and slots.
+# Patroni takes these only from its dynamic configuration (ConfigHandler.CMDLINE_OPTIONS, 4.1.5).
+# Each has the cluster's default and the minimum, in the unit of pg_settings.setting. Patroni
+# silently ignores a lower value; nine nodes need ten senders and slots.
 NUMBERS = {
     "max_wal_senders": (10, 10),
     "max_replication_slots": (10, 10),
@@ -84,7 +84,7 @@ NUMBERS = {
     "max_locks_per_transaction": (64, 32),
     "wal_keep_size": (256, 16),
 }
-# The same for words: each spelling and what it stands for; the first is the default.
+# Likewise for enumerated settings: each spelling maps to its value, and the first is the default.
 WORDS = {
     "wal_level": dict.fromkeys(("replica", "hot_standby", "archive"), "replica")
     | {"logical": "logical"},
@@ -96,7 +96,7 @@ LARGEST = 2**31 - 1
 
 
 def settings(value: str) -> Chosen:
-    """Return names and values in one spelling; raise ValueError, in French, for what is refused."""
+    """Return normalised names and values; raise ValueError, in French, for a refused one."""
     found: dict[str, str] = {}
     for name, wanted in pg_values.pairs(value):
         if reason := refusal(name):
@@ -111,7 +111,7 @@ def settings(value: str) -> Chosen:
 
 
 def refusal(name: str) -> str:
-    """Return why no value of a setting is taken, in French; nothing when it is open."""
+    """Return the French reason why a setting may not be set; empty when it is allowed."""
     for pattern, variable in VARIABLES.items():
         if re.fullmatch(pattern, name):
             return f"se règle par {variable}"
@@ -122,7 +122,7 @@ def refusal(name: str) -> str:
 
 
 def _for_patroni(name: str, value: str) -> str:
-    """Return a value of the shared configuration as Patroni takes it; any other as it is."""
+    """Normalise a value of Patroni's dynamic configuration; return any other unchanged."""
     if name in WORDS:
         if value.lower() not in WORDS[name]:
             known = " ou ".join(dict.fromkeys(WORDS[name].values()))

@@ -1,4 +1,4 @@
-"""PostgreSQL's settings as people write them, and in the one spelling that PostgreSQL reads."""
+"""Normalise PostgreSQL settings from the way people write them to PostgreSQL's own syntax."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ PAIR = re.compile(
     re.VERBOSE | re.ASCII,
 )
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-# Settings whose value is a text, whatever it looks like; so are those of other people's modules.
+# These settings take free text and are never normalised, nor are those of other extensions.
 TEXT = re.compile(
     r"\w+_(name|tablespaces?|prefix|ident|slots|grant|config)|timezone\w*"
     r"|(?!pg_stat_statements\.)\w+\.\w+"
 )
 NUMBER = r"-?[0-9]+(?:\.[0-9]+)?"
 QUANTITY = re.compile(r"(-?(?:[0-9]{1,3}(?:\s[0-9]{3})+|[0-9]+)(?:[.,][0-9]+)?)\s*([a-zµ]*)")
-# One, or one thousand: PostgreSQL would round it without a word.
+# "1,000" may mean one or one thousand, and PostgreSQL would silently round it.
 AMBIGUOUS = re.compile(r"[1-9][0-9]{0,2},[0-9]{3}")
 BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
-# PostgreSQL's units (manual, 19.1.1) by their spellings in lower case.
+# This maps lower-case spellings to PostgreSQL's units (manual, 19.1.1).
 UNITS = (
     {"": "", "b": "B", "o": "B", "µs": "us", "sec": "s", "mn": "min", "j": "d"}
     | {unit: unit for unit in ("us", "ms", "s", "min", "h", "d")}
@@ -39,7 +39,7 @@ SWITCHES = {"oui": "on", "vrai": "on", "non": "off", "faux": "off"}
 
 
 def pairs(text: str) -> Iterator[tuple[str, str]]:
-    """Yield the names and values of a list parted by semicolons; raise ValueError, in French."""
+    """Yield the names and values of a semicolon-separated list; raise ValueError, in French."""
     rest = re.sub(r"\A[\s;]+", "", text)
     while rest:
         found = PAIR.match(rest)
@@ -67,7 +67,7 @@ def _canonical(name: str, value: str) -> str:
 
 
 def written(chosen: Iterable[tuple[str, str]]) -> str:
-    """Return the text that :func:`pairs` reads as these names and values."""
+    """Format names and values as the text that :func:`parse_pairs` reads back."""
 
     def word(value: str) -> str:
         return value if re.fullmatch(r"[\w./%-]+", value) else "'" + value.replace("'", "''") + "'"
@@ -81,6 +81,6 @@ def is_number(value: str) -> bool:
 
 
 def size(value: str, unit: int) -> int:
-    """Return a size in bytes, negative when it is none; ``unit`` is that of a bare number."""
+    """Return a size in bytes, negative if it is invalid; a bare number counts in ``unit``."""
     found = re.fullmatch(rf"({NUMBER})({'|'.join(BYTES)})?", value)
     return int(min(float(found[1]) * BYTES.get(found[2], unit), 2**63)) if found else -1

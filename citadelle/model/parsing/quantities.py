@@ -1,4 +1,4 @@
-"""Numbers as people write them: with thousands apart, with a unit of size or of time."""
+"""Parse numbers written with thousands separators, or with a unit of size or time."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from citadelle.model.parsing.spelling import folded
 NUMBER = re.compile(r"(\d[\d _'\u2019.,]{0,20}?) ?([a-z]*)")
 GROUPED = re.compile(r"[1-9]\d{0,2}([ _'\u2019.,])\d{3}(\1\d{3})*")
 DECIMAL = re.compile(r"\d+([.,]\d+)?")
-# A thousand and something in one country, one and something in another.
+# "1,234" and "1.234" are thousands in some countries and decimals in others.
 TWO_READINGS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
-# Powers of 1024 under every name, as in PostgreSQL (manual, 19.1.1).
+# Every spelling means a power of 1024, as in PostgreSQL (manual, 19.1.1).
 BYTES = {
     f"{prefix}{ending}": Fraction(1024**power)
     for power, prefix in enumerate("kmgt", 1)
     for ending in ("", "b", "o", "ib", "io", "i")
 }
-# Without « m », minutes or months, nor months and years, whose length varies.
+# This omits « m » (minutes or months?), and months and years, whose length varies.
 TIMES = {
     name: Fraction(seconds)
     for names, seconds in {
@@ -36,7 +36,7 @@ TIMES = {
 
 @dataclass(frozen=True)
 class Unit:
-    """What a variable counts, and the units in which it may be written instead."""
+    """A variable's unit, with the factors of the other units in which it may be written."""
 
     name: str
     factors: Mapping[str, Fraction]
@@ -54,7 +54,7 @@ SECONDS, MINUTES, DAYS = _time("secondes"), _time("minutes"), _time("jours")
 
 
 def whole(value: str, low: int, high: int, unit: Unit) -> int:
-    """Return a whole number of ``unit`` within bounds; ValueError, in French, for anything else."""
+    """Parse a whole number of ``unit`` within bounds; raise ValueError, in French, otherwise."""
     number = _number(value, unit)
     if number is None or not low <= number <= high:
         hint = unit.hint if number is None else ""
@@ -71,7 +71,7 @@ def _number(value: str, unit: Unit) -> Fraction | None:
     if found is None or (found[2] and found[2] not in unit.factors):
         return None
     digits, factor = found[1], unit.factors.get(found[2], Fraction(1))
-    # Nobody means thousandths of a connection or of a mebibyte.
+    # Thousandths of a connection or of a mebibyte make no sense, so those are not ambiguous.
     if TWO_READINGS.fullmatch(digits) and (factor != 1 or unit not in (COUNT, MB)):
         raise ValueError(
             f"« {value} » est ambigu : milliers ou décimales ? Écrivez-le sans « , » ni « . »"

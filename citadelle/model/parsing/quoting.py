@@ -1,4 +1,4 @@
-"""Names of databases and roles as text in each syntax that has to carry them."""
+"""Quote database and role names, and other values, for SQL, libpq and PgBouncer."""
 
 from __future__ import annotations
 
@@ -8,51 +8,51 @@ from collections.abc import Iterable
 
 # PostgreSQL's NAMEDATALEN - 1, and PgBouncer's MAX_DBNAME - 1.
 NAME_BYTES = 63
-# What follows a database's name at PgBouncer: read/write, read only, one session for each client.
+# PgBouncer offers each database under these suffixes: read/write, read-only, session pooling.
 ENTRIES = ("", "_ro", "_session")
 # Settings whose items are quoted one by one (GUC_LIST_QUOTE).
 LISTS = ("search_path", "temp_tablespaces")
 
 
 def identifier(name: str) -> str:
-    """Return a name for SQL, pg_hba.conf and PgBouncer's hba file."""
+    """Quote a name for SQL, pg_hba.conf and PgBouncer's hba file."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def listed(names: Iterable[str]) -> str:
-    """Return names as a setting such as search_path has them."""
+    """Format names as the value of a list setting such as search_path."""
     return ", ".join(one if re.fullmatch(r"[a-z0-9_$]+", one) else identifier(one) for one in names)
 
 
 def unlisted(value: str) -> list[str]:
-    """Return the names of such a setting as PostgreSQL reads them: in lower case, unless quoted."""
+    """Split a list setting as PostgreSQL does: names are lower-cased unless quoted."""
     items = (item.strip() for item in re.findall(r'(?:"[^"]*"|[^,])+', value) or [""])
     return [one[1:-1].replace('""', '"') if one.startswith('"') else one.lower() for one in items]
 
 
 def console_word(name: str) -> str:
-    """Return a database's name for an order of PgBouncer's console."""
+    """Quote a database name, if necessary, for a command of PgBouncer's console."""
     return name if re.fullmatch(r"[a-z0-9_]+", name) else identifier(name)
 
 
 def literal(text: str) -> str:
-    """Return an SQL string, whatever standard_conforming_strings says."""
+    """Quote an SQL string literal, valid whatever standard_conforming_strings is."""
     quoted = "'" + text.replace("'", "''").replace("\\", "\\\\") + "'"
     return f"E{quoted}" if "\\" in text else quoted
 
 
 def conninfo(value: str) -> str:
-    """Return a value for libpq's ``key=value`` strings."""
+    """Quote a value for libpq's ``key=value`` strings."""
     return "'" + value.replace("\\", "\\\\").replace("'", "\\'") + "'"
 
 
 def pooler_value(value: str) -> str:
-    """Return a value for a line of PgBouncer's ``[databases]``."""
+    """Quote a value for a line of PgBouncer's ``[databases]``."""
     return "'" + value.replace("'", "''") + "'"
 
 
 def suffixed(name: str, suffix: str) -> str:
-    """Return a derived name; one that would be too long is cut, and kept distinct by a digest."""
+    """Append a suffix to a name; if too long, the name is cut and kept unique by a digest."""
     if len(f"{name}{suffix}".encode()) <= NAME_BYTES:
         return f"{name}{suffix}"
     end = f"_{hashlib.sha256(name.encode()).hexdigest()[:6]}{suffix}"
@@ -60,5 +60,5 @@ def suffixed(name: str, suffix: str) -> str:
 
 
 def entry(database: str, suffix: str = "") -> str:
-    """Return what a pooler's clients call a database: its file cannot name an apostrophe."""
+    """Return a database's name at PgBouncer, whose file cannot hold an apostrophe in a name."""
     return suffixed(database.replace("'", "_"), suffix)

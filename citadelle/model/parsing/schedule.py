@@ -1,4 +1,4 @@
-"""Durations and appointments as people write them, in French."""
+"""Parse backup schedules, retention periods and time zones, written in French."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo, available_timezones
 from citadelle.model.parsing.spelling import SYNONYMS, folded
 
 DAYS = ("lundi", "mardi", "mercredi", "jeudi", "vendredi", "samedi", "dimanche")
-# By the word of .env: pgBackRest's own.
+# This maps the French words of .env to pgBackRest's backup types.
 BACKUP_TYPES = {"complète": "full", "différentielle": "diff", "incrémentale": "incr"}
-# From here on, words are as `folded` leaves them.
+# The words below are in the form that `folded` returns.
 TYPES = {folded(word): kind for word, kind in BACKUP_TYPES.items()} | {"incrementielle": "incr"}
 TYPES |= {kind: kind for kind in BACKUP_TYPES.values()}
 TYPES |= {"differential": "diff", "incremental": "incr"}
@@ -32,19 +32,19 @@ SPAN = re.compile(rf"(\d{{1,4}}) ?({'|'.join(LENGTHS)})s?")
 
 @dataclass(frozen=True)
 class Appointment:
-    """A backup to take every day, or on one day of the week (0: Monday)."""
+    """A backup job that runs every day, or on one day of the week (0 is Monday)."""
 
     kind: str
     day: int | None
     at: time
 
     def __str__(self) -> str:
-        """Return it as docker/backup/keeper.py reads it."""
+        """Format the job as docker/backup/keeper.py reads it."""
         return f"{self.kind} {'*' if self.day is None else self.day} {self.at:%H:%M}"
 
 
 def schedule(text: str) -> tuple[Appointment, ...]:
-    """Return the appointments of BACKUP_SCHEDULE; ValueError, in French, for a wrong one."""
+    """Parse the jobs of BACKUP_SCHEDULE; raise ValueError, in French, for an invalid one."""
     found = tuple(_appointment(item.strip()) for item in re.split("[,;]", text) if item.strip())
     if "full" not in {one.kind for one in found}:
         raise ValueError("aucune sauvegarde « complète » : les autres s'appuient sur elle")
@@ -52,7 +52,7 @@ def schedule(text: str) -> tuple[Appointment, ...]:
 
 
 def drill(text: str) -> Appointment | None:
-    """Return the appointment of BACKUP_DRILL, a full backup's; None for « jamais »."""
+    """Parse BACKUP_DRILL or BACKUP_VERIFY as a job of kind ``full``; « jamais » gives None."""
     words = folded(text)
     if SYNONYMS.get(words, words) in ("jamais", "non"):
         return None
@@ -83,7 +83,7 @@ def _clock(found: re.Match[str]) -> time:
 
 
 def span(text: str) -> int:
-    """Return « 4 semaines » in days; a month has 31, so that none is too short."""
+    """Convert « 4 semaines » to days; a month counts 31, so that no period falls short."""
     found = SPAN.fullmatch(folded(text))
     if found is None or not int(found[1]):
         raise ValueError(f"« {text} » : attendu « 30 jours », « 4 semaines », « 3 mois », « 1 an »")

@@ -1,4 +1,4 @@
-"""Text as people, Windows and word processors write it, brought to one form."""
+"""Normalise text that was typed by people, or saved by Windows or a word processor."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from collections.abc import Collection
 INVISIBLE = "\u200b\u200c\u200d\u200e\u200f\u2060\ufeff\u00ad"
 # No-break, thin and other spaces of Unicode (category Zs).
 SPACES = re.compile("[\u00a0\u2000-\u200a\u202f\u205f\u3000]")
-# What a word processor makes of the quotes around a value.
+# A word processor turns the quotes around a value into these.
 QUOTED = re.compile("«(.*)»|[“”„](.*)[“”]|[\u2018\u2019](.*)[\u2018\u2019]", re.DOTALL)
 SYNONYMS = {
     **dict.fromkeys(("o", "yes", "y", "true", "vrai", "on", "1"), "oui"),
@@ -20,15 +20,15 @@ SYNONYMS = {
     **dict.fromkeys(("refuse", "refuser"), "refus"),
     **dict.fromkeys(("warn", "warning", "avertir"), "avertissement"),
 }
-# The order of bytes, or a language and its variants (BCP 47), as ICU takes them; then what the
-# name of a POSIX locale has besides and that does not change the order.
+# This matches C, POSIX or an ICU language tag (BCP 47), then the suffixes of a POSIX locale name,
+# which do not affect the sort order.
 LOCALE = re.compile(r"(c|posix|[a-z]{2,3}(?:[-_][a-z0-9]{1,8})*)(?:\.utf-?8)?(?:@euro)?")
 
 
 def decoded(content: bytes) -> tuple[str, bool]:
-    """Return a file's text with Unix line ends, and whether its encoding is only a guess.
+    """Decode a file with Unix line ends; also return whether the encoding was guessed.
 
-    UTF-16 is known by its mark. A line that is not UTF-8 is read as Windows-1252.
+    UTF-16 is detected by its byte order mark. A line that is not UTF-8 is read as Windows-1252.
     """
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         content = content.decode("utf-16", "replace").encode()
@@ -43,7 +43,7 @@ def decoded(content: bytes) -> tuple[str, bool]:
 
 
 def unquoted(value: str) -> str:
-    """Return a value without the typographic quotes, blanks and invisible letters around it."""
+    """Strip the typographic quotes, blanks and invisible characters around a value."""
     value = value.strip().strip(INVISIBLE).strip()
     found = QUOTED.fullmatch(value)
     return "".join(found.groups("")).strip() if found else value
@@ -56,13 +56,13 @@ def plain(text: str) -> str:
 
 
 def folded(text: str) -> str:
-    """Return words for comparison: lower case, no accent, one space between them."""
+    """Fold text for comparison: lower case, no accents, single spaces."""
     letters = unicodedata.normalize("NFD", text.casefold())
     return " ".join("".join(one for one in letters if not unicodedata.combining(one)).split())
 
 
 def chosen(value: str, choices: Collection[str]) -> str:
-    """Return the choice that a word stands for; ValueError, in French, for none."""
+    """Return the choice that a word or its synonym means; else raise ValueError, in French."""
     word, known = folded(value), {folded(choice): choice for choice in choices}
     if found := known.get(word) or known.get(SYNONYMS.get(word, "")):
         return found

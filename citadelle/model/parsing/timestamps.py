@@ -1,4 +1,4 @@
-"""A moment as people write it, or as a log, psql or ISO 8601 does."""
+"""Parse a point in time written in French, in ISO 8601, or as a log or psql prints it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ EXPECTED = "attendu « 2026-12-17 10:41 », « hier 18 h », « 10:41:30 » ou �
 
 
 def parse(text: str, now: datetime) -> datetime:
-    """Return the moment that somebody means, in UTC; an hour alone is the last one.
+    """Parse a point in time to UTC; a time without a date means its latest occurrence.
 
     Raises:
         ValueError: in French, also for a local time that a change of clocks skips or repeats.

@@ -1,6 +1,6 @@
-"""The kinds of variables of ``.env``: how each is read, and what is refused.
+"""Define the field types of ``.env`` variables, and parse the numbers and units in them.
 
-A kind is a dataclass field whose metadata holds a parser from text (``parse``, raising
+Each function returns a dataclass field. Its metadata holds a parser (``parse``, which raises
 ValueError with a French reason) and a name (``kind``) by which cross-checks group variables.
 """
 
@@ -11,34 +11,38 @@ from collections.abc import Callable, Collection
 from dataclasses import field
 from typing import Any
 
-from citadelle.model.parsing import hba_lines as parsing_hba_lines
-from citadelle.model.parsing import passwords, quantities, spelling
-from citadelle.model.parsing import pg_settings as parsing_pg_settings
-from citadelle.model.parsing import schedule as parsing_schedule
+from citadelle.model.parsing import (
+    hba_lines,
+    passwords,
+    pg_settings,
+    quantities,
+    schedule,
+    spelling,
+)
 
-# Of a password that others chose: a shorter one would be found by chance wherever it is sought.
+# This applies to external passwords: a search for leaks would match a shorter one by chance.
 PASSWORD_MIN_LENGTH = 8
 NAME_LENGTH = 31
-# Of Docker's objects: parts of a repository's name are parted by one letter (OCI distribution
-# specification 1.1, « Pulling manifests »).
+# It prefixes Docker's objects: a repository name allows single separators between its parts (OCI
+# distribution specification 1.1, « Pulling manifests »).
 CLUSTER_NAME = re.compile(r"[a-z][a-z0-9]*([_-][a-z0-9]+)*")
-# Less than the engine's own grammar: enough to see a digest that was cut short.
+# This is looser than the engine's own grammar, but it detects a truncated digest.
 IMAGE_NAME = re.compile(r"[a-z0-9][^\s@]*(@sha256:[0-9a-f]{64})?")
-# Of a role or a database: PostgreSQL, PgBouncer and pg_hba.conf take it without quotes.
+# PostgreSQL, PgBouncer and pg_hba.conf accept such a role or database name without quotes.
 SQL_NAME = re.compile(r"[a-z][a-z0-9_]*")
-# The databases that are there already, PgBouncer's console.
-TAKEN_DATABASES = parsing_hba_lines.KEYWORDS | {"postgres", "template0", "template1", "pgbouncer"}
-# What two more accounts of an application have after its role's name: one that may do the same,
-# one that only reads.
+# These names are keywords, built-in databases, or PgBouncer's console.
+TAKEN_DATABASES = hba_lines.KEYWORDS | {"postgres", "template0", "template1", "pgbouncer"}
+# An application's role has two more accounts with these suffixes: one with the same privileges, and
+# one that is read-only.
 SECOND, READER = "_bis", "_lecture"
-# Added and dropped by the mixed workload; no application may have a name with this prefix.
+# The mixed workload creates and drops these; no application's name may have their prefix.
 WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
-# Debian Policy, 5.6.7, after « postgresql-17- ».
+# This matches the end of a package name after « postgresql-17- » (Debian Policy, 5.6.7).
 PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]{0,60}[a-z0-9])?")
 
 
 class Secret:
-    """A text that does not show itself: ``reveal()`` is the only way to read it."""
+    """A string that is hidden when printed: only ``reveal()`` returns it."""
 
     def __init__(self, value: str) -> None:
         self._value = value
@@ -60,8 +64,8 @@ class Secret:
 def kind(name: str, parse: Callable[[str], object], *, verbatim: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a dataclass field that is read by ``parse``.
 
-    Unless ``verbatim``, a value first loses what a word processor did to it; a secret, only what
-    is around it.
+    Unless ``verbatim``, typographic quotes and blanks around the value are stripped first, and the
+    characters inside it are normalised too, except in a secret.
     """
 
     def read(value: str) -> object:
@@ -74,12 +78,12 @@ def kind(name: str, parse: Callable[[str], object], *, verbatim: bool = False) -
 
 
 def listed(value: str) -> tuple[str, ...]:
-    """Return the items of a list parted by commas or semicolons, possibly none."""
+    """Split a list on commas and semicolons; it may be empty."""
     return tuple(item.strip() for item in re.split("[,;]", value) if item.strip())
 
 
 def cluster() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for the cluster's name, which every object of the engine bears."""
+    """Return a field for the cluster's name, which prefixes every engine object."""
 
     def parse(value: str) -> str:
         if not CLUSTER_NAME.fullmatch(value) or len(value) > NAME_LENGTH:
@@ -94,11 +98,11 @@ def cluster() -> Any:  # noqa: ANN401  # a dataclass field
 
 def user() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a user name; no two roles may share one."""
-    return kind("user", lambda value: _sql_name(value, parsing_hba_lines.KEYWORDS))
+    return kind("user", lambda value: _sql_name(value, hba_lines.KEYWORDS))
 
 
 def database() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for the name of a database of the application's own."""
+    """Return a field for the name of an application's database."""
     return kind("database", lambda value: _sql_name(value, TAKEN_DATABASES))
 
 
@@ -112,7 +116,7 @@ def databases() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def packages() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for ends of names of Debian's packages, comma-separated, possibly none."""
+    """Return a field for comma-separated suffixes of Debian package names, possibly none."""
 
     def parse(value: str) -> tuple[str, ...]:
         items = tuple(sorted({*listed(value)}))
@@ -125,7 +129,7 @@ def packages() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def locale() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for how texts are sorted."""
+    """Return a field for the locale that sorts text."""
     return kind("locale", spelling.locale)
 
 
@@ -157,7 +161,7 @@ def word() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def image() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for the name of an image; a digest, if there is one, is a whole one."""
+    """Return a field for an image reference; its digest, if any, must be complete."""
 
     def parse(value: str) -> str:
         if not IMAGE_NAME.fullmatch(value):
@@ -170,7 +174,7 @@ def image() -> Any:  # noqa: ANN401  # a dataclass field
 
 
 def secret(*, bcrypt: bool = False, patroni_role: bool = False) -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for a secret, which ``bcrypt`` may hash or Patroni give to a role."""
+    """Return a field for a secret; the flags add the limits of bcrypt and of Patroni's roles."""
 
     def parse(value: str) -> Secret:
         passwords.check(value, bcrypt=bcrypt, patroni_role=patroni_role)
@@ -180,7 +184,7 @@ def secret(*, bcrypt: bool = False, patroni_role: bool = False) -> Any:  # noqa:
 
 
 def password() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for a secret of another's server, as it was given; None when there is none."""
+    """Return a field for an external server's secret, taken verbatim; None when it is empty."""
 
     def parse(value: str) -> Secret | None:
         if value and len(value) < PASSWORD_MIN_LENGTH:
@@ -196,7 +200,7 @@ def integer(low: int, high: int, unit: quantities.Unit = quantities.COUNT) -> An
 
 
 def port(place: str, low: int = 1024) -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for a TCP port; two ports of one place must differ.
+    """Return a field for a TCP port; two ports with the same ``place`` must differ.
 
     Below 1024 a port needs a privilege that no component of the cluster has (RFC 6335, 6).
     """
@@ -204,7 +208,7 @@ def port(place: str, low: int = 1024) -> Any:  # noqa: ANN401  # a dataclass fie
 
 
 def ports(place: str) -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for comma-separated TCP ports of one place, at least one."""
+    """Return a field for one or more comma-separated TCP ports in the same ``place``."""
     return kind(
         f"port/{place}",
         lambda value: tuple(_bounded(item.strip(), 1, 65535) for item in re.split("[,;]", value)),
@@ -241,31 +245,31 @@ def tables() -> Any:  # noqa: ANN401  # a dataclass field
     return kind("tables", parse)
 
 
-def schedule() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for the appointments of the backups."""
-    return kind("schedule", parsing_schedule.schedule)
+def backup_schedule() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the schedule of the backups."""
+    return kind("schedule", schedule.schedule)
 
 
 def drill() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for when a backup is restored to see."""
-    return kind("drill", parsing_schedule.drill)
+    """Return a field for the time of one recurring job, or « jamais »."""
+    return kind("drill", schedule.drill)
 
 
 def span() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a duration in days, weeks, months or years."""
-    return kind("span", parsing_schedule.span)
+    return kind("span", schedule.span)
 
 
 def time_zone() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for the time zone in which people write hours."""
-    return kind("zone", parsing_schedule.zone)
+    """Return a field for the time zone in which operators write times."""
+    return kind("zone", schedule.zone)
 
 
-def pg_settings() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for settings of PostgreSQL, parted by semicolons, possibly none."""
-    return kind("settings", parsing_pg_settings.settings)
+def postgresql_settings() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for semicolon-separated PostgreSQL settings, possibly none."""
+    return kind("settings", pg_settings.settings)
 
 
-def hba_lines() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for lines of pg_hba.conf, parted by semicolons, possibly none."""
-    return kind("hba", parsing_hba_lines.lines)
+def hba_rules() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for semicolon-separated pg_hba.conf rules, possibly none."""
+    return kind("hba", hba_lines.lines)

@@ -1,4 +1,4 @@
-"""The parameters of one cluster, typed and frozen; :mod:`citadelle.model.env.env_file` reads them.
+"""Define a cluster's typed, frozen settings; :mod:`citadelle.model.env.env_file` reads them.
 
 Each field of :class:`Settings` is the variable of the same name in capitals, documented for
 operators in ``.env.example``.
@@ -17,16 +17,16 @@ from citadelle.model.parsing.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.parsing.schedule import Appointment
 from citadelle.model.parsing.variables import Secret
 
-# A pooler's connections for its lookups of passwords: each takes a round trip to the primary.
+# A pooler has this many connections for password lookups; each is a round trip to the primary.
 LOOKUPS = 2
-# With them, its reserve (two) and a reader of statistics.
+# Beyond its pool, a pooler has its lookups, a reserve of two and one statistics connection.
 POOLER_EXTRA = LOOKUPS + 3
-# Connections past the bounds that are read all the same: an application that has taken all its
-# places may still cancel a statement. They come one at a time.
+# This many connections over the limits are still read, so that an application that has used all its
+# slots can cancel a statement. Cancel requests come one at a time.
 SPARE = 10
-# By the end of their package's name.
+# This maps the suffix of a package's name to the library that it needs preloaded.
 PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
-# SYSLOG_NAME in .env.example: a DNS name in SYSLOG_ADDRESS goes before it.
+# This is the default SYSLOG_NAME; a DNS name in SYSLOG_ADDRESS takes precedence over it.
 COLLECTOR = "collecteur"
 
 
@@ -111,7 +111,7 @@ class Settings:
     pg_memory_mb: int = variables.integer(1024, 4194304, MB)
     pg_shared_buffers_mb: int = variables.integer(16, 1048576, MB)
     pg_temp_files_mb: int = variables.integer(64, 4194304, MB)
-    pg_settings: tuple[tuple[str, str], ...] = variables.pg_settings()
+    pg_settings: tuple[tuple[str, str], ...] = variables.postgresql_settings()
     pgbouncer_pool_size: int = variables.integer(1, 1000)
     pgbouncer_sessions: int = variables.integer(1, 999)
     pgbouncer_max_clients: int = variables.integer(10, 50000)
@@ -125,13 +125,12 @@ class Settings:
     pooling: str = variables.choice("souple", "strict")
     cancel_requests: str = variables.choice("souple", "strict")
     client_tls_min: str = variables.choice("1.3", "1.2")
-    pg_hba_extra: tuple[str, ...] = variables.hba_lines()
+    pg_hba_extra: tuple[str, ...] = variables.hba_rules()
     haproxy_clients_per_address: int = variables.integer(0, 4000)
     pgbouncer_clients_per_address: int = variables.integer(2, 50000)
     connections_per_second: int = variables.integer(5, 10000)
-    haproxy_idle_minutes: int = variables.integer(
-        1, 34560, MINUTES
-    )  # 24 days: HAProxy counts no further
+    # The upper bound, 24 days, is HAProxy's longest timeout.
+    haproxy_idle_minutes: int = variables.integer(1, 34560, MINUTES)
 
     ldap_address: str = network_variables.server()
     ldap_port: int = variables.port("annuaire", low=1)
@@ -168,7 +167,7 @@ class Settings:
 
     succession_seconds: int = variables.integer(0, 300, SECONDS)
 
-    backup_schedule: tuple[Appointment, ...] = variables.schedule()
+    backup_schedule: tuple[Appointment, ...] = variables.backup_schedule()
     backup_drill: Appointment | None = variables.drill()
     backup_verify: Appointment | None = variables.drill()
     backup_keep: int = variables.span()
@@ -190,7 +189,7 @@ class Settings:
     import_address: str = network_variables.server()
     import_port: int = variables.port("ancien serveur", low=1)
 
-    # No variable: what databases.yml says.
+    # This field is not a variable: it holds the content of databases.yml.
     declared: Catalog = dataclasses.field(default_factory=Catalog, repr=False)
 
     @cached_property
@@ -201,7 +200,7 @@ class Settings:
 
     @property
     def databases(self) -> dict[str, str]:
-        """The role of each application's database: all that is in it is its own."""
+        """The owner role of each application database, by database name."""
         return {one.name: one.owner for one in self.catalog.databases}
 
     @property
@@ -211,55 +210,55 @@ class Settings:
 
     @property
     def pool_ceiling(self) -> int:
-        """The connections of one role's transactions at a pooler, when the others leave them."""
+        """The most transaction connections that one role gets at a pooler, if they are free."""
         return self.pgbouncer_pool_size - self.pgbouncer_sessions
 
     @property
     def pool_floor(self) -> int:
-        """Those that it has whatever the other databases do."""
+        """The transaction connections that a role is guaranteed, whatever other databases use."""
         return max(min(2, self.pool_ceiling), self.pool_ceiling // len(self.catalog.databases))
 
     @property
     def pg_bin(self) -> str:
-        """Where the images have PostgreSQL's programs of the data's version."""
+        """The directory of the PostgreSQL binaries for PG_MAJOR in the images."""
         return f"/usr/lib/postgresql/{self.pg_major}/bin"
 
     @property
     def pooler_connections(self) -> int:
-        """The connections to the primary that direct clients leave to one PgBouncer."""
+        """The connections to the primary that are reserved for one PgBouncer."""
         return self.pgbouncer_pool_size + POOLER_EXTRA
 
     @property
     def lookup_connections(self) -> int:
-        """Those among them by which it looks up its clients' passwords."""
+        """The part of ``pooler_connections`` that looks up clients' passwords."""
         return LOOKUPS
 
     @property
     def spare_connections(self) -> int:
-        """Past the bounds on direct connections, those that are read before they are refused."""
+        """The direct connections over the limits that are still read, for cancel requests."""
         return SPARE
 
     @property
     def pg_shm_mb(self) -> int:
-        """What parallel queries may share, in MiB: a quarter of what sessions have.
+        """The size of /dev/shm for parallel queries, in MiB: a quarter of the sessions' memory.
 
-        It does not follow work_mem, which is reloaded: a container would be replaced for it.
+        It ignores work_mem, which only needs a reload: a new size would recreate the container.
         """
         sessions = self.pg_memory_mb - self.pg_shared_buffers_mb
         return max(256, self.pg_memory_mb // 12, sessions // 4)
 
     @property
     def tunnel_connections(self) -> int:
-        """The connections that one load balancer gets at most at a pod's tunnel.
+        """The most connections that one load balancer may open to a pod's tunnel.
 
-        PostgreSQL takes no more than its maximum; half as many may be on their way in or out.
+        This is max_connections, plus half as many for those that are opening or closing.
         """
         return self.pg_max_connections * 3 // 2
 
-    def certified(self, way: str) -> str:
+    def certified(self, prefix: str) -> str:
         """Return the name that a server's certificate must bear: its _NAME, else its DNS name."""
-        address, name = (str(getattr(self, f"{way}_{end}")) for end in ("address", "name"))
-        default = COLLECTOR if way == "syslog" else ""
+        address, name = (str(getattr(self, f"{prefix}_{end}")) for end in ("address", "name"))
+        default = COLLECTOR if prefix == "syslog" else ""
         if name not in ("", default):
             return name
         return address if network_variables.is_host_name(address) else default
@@ -275,20 +274,20 @@ class Settings:
 
     @property
     def audited(self) -> tuple[tuple[str, str], ...]:
-        """The tables that .env names for the audit trail, each with the rights whose use counts."""
+        """The tables that .env audits, each with the privileges whose use is recorded."""
         wanted = {"SELECT": self.trace_reads, "INSERT, UPDATE, DELETE": self.trace_writes}
         rows = ((table, rights) for rights, tables in wanted.items() for table in tables)
         return tuple(row for row in rows if row[0] != variables.ALL_TABLES)
 
     def secrets(self) -> dict[str, Secret]:
-        """Return every secret by the name of its variable; a short path of a webhook is none."""
+        """Return every secret by variable name; a short webhook path does not count as one."""
         return {
             name: secret
-            for name, secret in self._hidden().items()
+            for name, secret in self._secret_fields().items()
             if len(secret.reveal()) >= variables.PASSWORD_MIN_LENGTH
         }
 
-    def _hidden(self) -> dict[str, Secret]:
+    def _secret_fields(self) -> dict[str, Secret]:
         return {
             f.name.upper(): value
             for f in dataclasses.fields(self)
@@ -297,14 +296,14 @@ class Settings:
 
     def masked(self) -> Settings:
         """Return a copy whose secrets are the names of their variables between brackets."""
-        names = {name.lower(): Secret(f"[{name}]") for name in self._hidden()}
+        names = {name.lower(): Secret(f"[{name}]") for name in self._secret_fields()}
         return dataclasses.replace(self, **names)  # type: ignore[arg-type]  # fields are Secret
 
 
-# What the first start writes into the data: another value would be another cluster's.
+# The first start writes these into the data, so they cannot change afterwards.
 FROZEN = ("APP_DATABASE", "POSTGRES_USER", "REPLICATOR_USER", "REWIND_USER", "APP_USER")
 
-# ... and what only `invoke upgrade` changes.
+# Only `invoke upgrade` may change this variable.
 MAJOR = "PG_MAJOR"
 
 FIELDS = {field.name.upper(): field for field in dataclasses.fields(Settings) if field.metadata}

@@ -1,6 +1,6 @@
-"""What the variables of ``.env`` must be together: ports, secrets, users, timers, numbers.
+"""Cross-check the variables of ``.env``: ports, secrets, users, timers and limits.
 
-Each rule yields French lines about settings that are good one by one.
+Each rule yields French messages about settings that are valid individually but conflict.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from citadelle.model.parsing.quoting import ENTRIES
 from citadelle.model.parsing.variables import READER, SECOND, WORKLOAD_DATABASES
 from citadelle.model.settings import KINDS, Settings, tuning
 
-# What a session takes that has looked at the whole catalogue (seen: 5.6 MiB), in MiB, and what is
-# left for Patroni and for shared memory of parallel queries.
+# A session that has read the whole catalog takes the first amount (5.6 MiB measured); the second is
+# left for Patroni and for the shared memory of parallel queries. Both are in MiB.
 SESSION_MB, BESIDE_MB = 6, 512
 
-# Servers of the house, which containers call.
+# These variables name the site's own servers, which containers call.
 OUTSIDE = (
     *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
     "LDAP_ADDRESS",
@@ -31,8 +31,8 @@ def _group(s: Settings, kind: str) -> dict[str, object]:
     return {name: getattr(s, name.lower()) for name, known in KINDS.items() if known == kind}
 
 
-def _shared(group: Mapping[str, object]) -> Iterator[tuple[object, str]]:
-    """Yield each value that stands several times, in a list or alone, with its names."""
+def _duplicates(group: Mapping[str, object]) -> Iterator[tuple[object, str]]:
+    """Yield each value that occurs more than once, with the variables that hold it."""
     rows = [
         (name, value)
         for name, found in group.items()
@@ -45,21 +45,21 @@ def _shared(group: Mapping[str, object]) -> Iterator[tuple[object, str]]:
 
 def _ports_are_distinct(s: Settings) -> Iterator[str]:
     for place in ("hôte", "pod", "etcd", "haproxy", "pgbouncer", "backup"):
-        for value, names in _shared(_group(s, f"port/{place}")):
+        for value, names in _duplicates(_group(s, f"port/{place}")):
             yield f"le port {value} sert deux fois ({names}), même adresse : {place}"
 
 
 def _secrets_are_distinct(s: Settings) -> Iterator[str]:
-    for _, names in _shared(_group(s, "secret")):
+    for _, names in _duplicates(_group(s, "secret")):
         yield f"le même secret sert deux fois ({names}) : un secret par usage"
 
 
 def _users_are_distinct(s: Settings) -> Iterator[str]:
-    for value, names in _shared(_group(s, "user")):
+    for value, names in _duplicates(_group(s, "user")):
         yield f"l'utilisateur « {value} » sert deux fois ({names}) : un utilisateur par rôle"
 
 
-def _timers_hold_together(s: Settings) -> Iterator[str]:
+def _patroni_timers_fit(s: Settings) -> Iterator[str]:
     """Patroni lowers its timers silently unless loop_wait + 2*retry_timeout <= ttl."""
     needed = s.patroni_loop_wait + 2 * s.patroni_retry_timeout
     if needed > s.patroni_ttl:
@@ -79,7 +79,7 @@ def _certificates_are_renewed_in_time(s: Settings) -> Iterator[str]:
 
 
 def _hba_lines_name_no_internal_role(s: Settings) -> Iterator[str]:
-    """Their own lines come first in pg_hba.conf anyway; a line that says otherwise misleads."""
+    """Refuse rules for internal roles: the built-in rules come first, so they would mislead."""
     internal = {
         value: name
         for name, value in _group(s, "user").items()
@@ -91,8 +91,8 @@ def _hba_lines_name_no_internal_role(s: Settings) -> Iterator[str]:
                 yield f"PG_HBA_EXTRA : « {line} » vise {internal[role]}, rôle interne au cluster"
 
 
-def _clients_leave_room(s: Settings) -> Iterator[str]:
-    """One address never takes every place of a PgBouncer: others still enter."""
+def _one_address_leaves_slots(s: Settings) -> Iterator[str]:
+    """One client address must not be able to take all of a PgBouncer's client slots."""
     if s.pgbouncer_clients_per_address >= s.pgbouncer_max_clients:
         yield (
             f"PGBOUNCER_CLIENTS_PER_ADDRESS = {s.pgbouncer_clients_per_address} doit être "
@@ -102,7 +102,7 @@ def _clients_leave_room(s: Settings) -> Iterator[str]:
 
 
 def _sessions_leave_transactions(s: Settings) -> Iterator[str]:
-    """Connections that a pooler's client keeps to itself are part of those that all share."""
+    """Session connections are part of the pool, and must leave some for transactions."""
     if s.pgbouncer_sessions >= s.pgbouncer_pool_size:
         yield (
             f"PGBOUNCER_SESSIONS = {s.pgbouncer_sessions} doit être inférieur à "
@@ -110,8 +110,8 @@ def _sessions_leave_transactions(s: Settings) -> Iterator[str]:
         )
 
 
-def _databases_are_apart(s: Settings) -> Iterator[str]:
-    """Each has a role of its name, and PgBouncer shows it under three."""
+def _database_names_are_distinct(s: Settings) -> Iterator[str]:
+    """Refuse name clashes: each database has a role of its name, and three PgBouncer entries."""
     users, more = _group(s, "user").values(), s.extra_databases
     others = {f"{role}{suffix}" for role in (s.app_user, *more) for suffix in (SECOND, READER)}
     for name in others & {*users, *more}:
@@ -124,7 +124,7 @@ def _databases_are_apart(s: Settings) -> Iterator[str]:
 
 
 def memory_needed(s: Settings) -> int:
-    """Return the least PG_MEMORY_MB that the other variables leave possible."""
+    """Return the smallest PG_MEMORY_MB that fits the other variables."""
     return s.pg_shared_buffers_mb + SESSION_MB * s.pg_max_connections + BESIDE_MB + _added_mb(s)
 
 
@@ -133,7 +133,7 @@ def _added_mb(s: Settings) -> int:
 
 
 def _memory_holds_all_sessions(s: Settings) -> Iterator[str]:
-    """Ordinary sessions alone never come near the bound at which the greediest is ended."""
+    """Ordinary sessions must stay well below the limit at which the largest one is terminated."""
     if (needed := memory_needed(s)) > s.pg_memory_mb:
         added = f", plus {_added_mb(s)} Mio pour PG_SETTINGS (verrous, processus, caches)"
         yield (
@@ -143,18 +143,18 @@ def _memory_holds_all_sessions(s: Settings) -> Iterator[str]:
         )
 
 
-def _alerts_know_where_to_go(s: Settings) -> Iterator[str]:
-    """An address alone sends nothing, and nobody would notice."""
-    ways = {
+def _servers_are_fully_configured(s: Settings) -> Iterator[str]:
+    """An address without its other variables would silently send nothing."""
+    servers = {
         "ALERT_MAIL": (s.alert_mail_address, ("NAME", "FROM", "TO")),
         "ALERT_WEBHOOK": (s.alert_webhook_address, ("NAME",)),
         "BACKUP_S3": (s.backup_s3_address, ("NAME", "CA", "REGION", "BUCKET", "KEY", "SECRET")),
     }
-    for way, (address, needed) in ways.items():
+    for prefix, (address, needed) in servers.items():
         for name in needed if address else ():
-            named = name == "NAME" and s.certified(way.lower())
-            if not (named or getattr(s, f"{way}_{name}".lower())):
-                yield f"{way}_ADDRESS est défini, {way}_{name} est vide"
+            named = name == "NAME" and s.certified(prefix.lower())
+            if not (named or getattr(s, f"{prefix}_{name}".lower())):
+                yield f"{prefix}_ADDRESS est défini, {prefix}_{name} est vide"
 
 
 def _outside_servers_are_outside(s: Settings) -> Iterator[str]:
@@ -169,7 +169,7 @@ def _s3_secret_is_one_word(s: Settings) -> Iterator[str]:
 
 
 def _mail_is_complete(s: Settings) -> Iterator[str]:
-    """What the relay, or Alertmanager, would refuse each time."""
+    """Refuse mail settings that the relay or Alertmanager would reject at every alert."""
     if len(s.alert_mail_from) > 1:
         yield "ALERT_MAIL_FROM : une seule adresse"
     if s.alert_mail_user and s.alert_mail_password is None:
@@ -184,14 +184,14 @@ RULES = (
     _ports_are_distinct,
     _secrets_are_distinct,
     _users_are_distinct,
-    _timers_hold_together,
+    _patroni_timers_fit,
     _certificates_are_renewed_in_time,
     _hba_lines_name_no_internal_role,
-    _clients_leave_room,
+    _one_address_leaves_slots,
     _sessions_leave_transactions,
-    _databases_are_apart,
+    _database_names_are_distinct,
     _memory_holds_all_sessions,
-    _alerts_know_where_to_go,
+    _servers_are_fully_configured,
     _outside_servers_are_outside,
     _mail_is_complete,
     _s3_secret_is_one_word,

@@ -9,22 +9,22 @@ from citadelle.model.parsing import pg_values
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
 from citadelle.model.settings import Settings
 
-# Beside PostgreSQL's sessions: its own processes and default workers, Patroni's threads, health
-# checks.
+# These processes come on top of the sessions: PostgreSQL's own and its default workers, Patroni's
+# threads, and health checks.
 PROCESSES = 212
-# Shared memory, in bytes, of a lock and of a predicate lock, of a prepared transaction, a slot and
-# a statement of pg_stat_statements (seen in shared_memory_size, 17, and rounded up).
+# These are the bytes of shared memory per lock, predicate lock, prepared transaction, slot and
+# pg_stat_statements entry (measured by shared_memory_size on 17, and rounded up).
 LOCK, PREDICATE, PREPARED, SLOT, STATEMENT = 450, 300, 4096, 400, 500
 CACHES = re.compile(
     r"(commit_timestamp|multixact_\w+|notify|serializable|(sub)?transaction)_buffers"
 )
-# As docker/postgres/governor.py: of the container's memory, what all sessions may be promised; and
-# what a process takes for each byte that a setting grants it.
+# As in docker/postgres/governor.py, these are the share of the container's memory that all sessions
+# may commit, and the bytes that a process takes per byte that a setting grants it.
 PROMISED, OVERHEAD = 0.7, 1.5
 
 
 def shared(s: Settings) -> dict[str, int | str]:
-    """Return the settings that go through Patroni's shared configuration, defaults included."""
+    """Return the settings of Patroni's dynamic configuration, defaults included."""
     chosen = dict(s.pg_settings)
     if s.catalog.slots:
         chosen.setdefault("wal_level", "logical")
@@ -33,16 +33,16 @@ def shared(s: Settings) -> dict[str, int | str]:
 
 
 def local(s: Settings) -> dict[str, str]:
-    """Return what PG_SETTINGS, and pg_cron's database, have for postgresql.base.conf."""
+    """Return the settings for postgresql.base.conf: PG_SETTINGS and pg_cron's database."""
     cron = {"cron.database_name": own[0].name} if (own := s.catalog.having("pg_cron")) else {}
     return cron | {name: value for name, value in s.pg_settings if name not in NUMBERS | WORDS}
 
 
 def count(s: Settings, name: str, default: int = 0) -> int:
-    """Return a setting that is a whole number; PostgreSQL will judge one that is not."""
+    """Return an integer setting, or its default; PostgreSQL reports an invalid value."""
     value = dict(s.pg_settings).get(name, "")
     if not value and name in ("max_wal_senders", "max_replication_slots") and s.catalog.slots:
-        # By tens, since a change restarts PostgreSQL; a subscriber's first copy takes two more.
+        # Grow by tens, as a change needs a restart; a subscriber's initial copy takes two more.
         return NUMBERS[name][0] + (len(s.catalog.slots) + 12) // 10 * 10
     return int(value) if value.isdecimal() else NUMBERS.get(name, (default,))[0]
 
@@ -53,23 +53,23 @@ def size(s: Settings, name: str, unit: int, default: int = 0) -> int:
     return default if found < 0 else found
 
 
-def _raised(s: Settings, name: str, default: int = 0) -> int:
+def _above_default(s: Settings, name: str, default: int = 0) -> int:
     """Return by how much a number is above its default."""
     return max(count(s, name, default) - NUMBERS.get(name, (default,))[0], 0)
 
 
 def more_workers(s: Settings) -> int:
     """Return how many workers and WAL senders there may be beyond the default ones."""
-    return _raised(s, "max_worker_processes") + _raised(s, "max_wal_senders")
+    return _above_default(s, "max_worker_processes") + _above_default(s, "max_wal_senders")
 
 
 def processes(s: Settings) -> int:
-    """Return the bound on a container's processes; no setting that is reloaded changes it."""
-    # From 18 on, autovacuum_max_workers is reloaded, within these slots.
+    """Return a container's process limit; no reloadable setting affects it."""
+    # From 18 on, autovacuum_max_workers is reloadable, up to autovacuum_worker_slots.
     vacuum = (
         ("autovacuum_max_workers", 3) if s.pg_major == "17" else ("autovacuum_worker_slots", 16)
     )
-    return s.pg_max_connections + PROCESSES + more_workers(s) + _raised(s, *vacuum)
+    return s.pg_max_connections + PROCESSES + more_workers(s) + _above_default(s, *vacuum)
 
 
 def more_shared_mb(s: Settings) -> int:
@@ -77,23 +77,23 @@ def more_shared_mb(s: Settings) -> int:
     prepared = count(s, "max_prepared_transactions")
     holders = s.pg_max_connections + more_workers(s) + prepared
     each = (
-        LOCK * _raised(s, "max_locks_per_transaction")
-        + PREDICATE * _raised(s, "max_pred_locks_per_transaction", 64)
+        LOCK * _above_default(s, "max_locks_per_transaction")
+        + PREDICATE * _above_default(s, "max_pred_locks_per_transaction", 64)
         + size(s, "track_activity_query_size", 1)
     )
     caches = sum(size(s, name, 8192) for name, _ in s.pg_settings if CACHES.fullmatch(name))
     tables = (
         (PREPARED + 64 * (LOCK + PREDICATE)) * prepared
-        + SLOT * _raised(s, "max_replication_slots")
-        + STATEMENT * _raised(s, "pg_stat_statements.max", 5000)
+        + SLOT * _above_default(s, "max_replication_slots")
+        + STATEMENT * _above_default(s, "pg_stat_statements.max", 5000)
     )
     return (holders * each + tables + caches + size(s, "min_dynamic_shared_memory", MIB)) // MIB
 
 
 def oversized(s: Settings) -> Iterator[str]:
-    """Say, in French, which memory settings the container cannot honour in full.
+    """Yield a French warning for each memory setting that the container cannot fully honour.
 
-    They are upper bounds, which small queries never reach: a warning, not a refusal.
+    These settings are upper bounds that small queries never reach, so they are not refused.
     """
     factor = dict(s.pg_settings).get("hash_mem_multiplier", "")
     hashed = size(s, "work_mem", 1024) * (float(factor) if pg_values.is_number(factor) else 2)

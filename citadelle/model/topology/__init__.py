@@ -1,4 +1,4 @@
-"""The cluster's machines, networks, addresses and ports: one source, everything else derives."""
+"""Derive a cluster's containers, networks, addresses and endpoints from its configuration."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from citadelle.model.topology.machine import LocatedName, Machine
 from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, subnets
 from citadelle.model.topology.roles import COPY, OPERATOR, Container, Role
 
-# PostgreSQL's reserves (config/patroni/patroni.yml.j2: eight), and a margin.
+# This covers PostgreSQL's eight reserved connections (config/patroni/patroni.yml.j2) and a margin.
 PG_RESERVED = 10
-# All load balancers under one name: PgBouncer compares the whole `host=` with the certificate,
-# so a list of two names would never match (seen with 1.24.1).
+# All load balancers share this name, because PgBouncer compares the whole `host=` with the
+# certificate: a list of two names would never match (seen with 1.24.1).
 LOAD_BALANCERS = "haproxy"
 
 
 def address_share(direct: int) -> int:
-    """Return how many direct connections one address gets at most: others always find some."""
+    """Return the most direct connections that one address gets, leaving some for others."""
     return 3 * direct // 4
 
 
@@ -32,7 +32,7 @@ class Topology:
 
     settings: Settings
     inventory: Inventory
-    # Where the operator's tools run; unless somebody says so, beside the first PostgreSQL.
+    # The operator's tools run on this machine; by default, on that of the first PostgreSQL node.
     tools_on: Machine | None = None
 
     def of(self, kind: str) -> tuple[str, ...]:
@@ -66,7 +66,7 @@ class Topology:
 
     @property
     def watch(self) -> tuple[str, ...]:
-        """The node that watches all others, if there is one."""
+        """The monitoring node, if there is one."""
         return self.of("watch")
 
     @property
@@ -76,7 +76,7 @@ class Topology:
 
     @property
     def vip_nodes(self) -> tuple[str, ...]:
-        """The load balancers whose machine may hold it: in its network, and with a pooler too."""
+        """The load balancers whose machine may hold the VIP: it is in its subnet, with a pooler."""
         if (wanted := self.settings.virtual_address) is None:
             return ()
         pooling = (machine for machine in map(self.machine, self.pgbouncer) if machine.address)
@@ -90,13 +90,13 @@ class Topology:
 
     @cached_property
     def containers(self) -> tuple[Container, ...]:
-        """Every long-lived container; what holds a network comes before what lives in it."""
+        """Every long-lived container; a pause container comes before those in its network."""
         pods = (*self.etcd, *self.pg, *self.backup, *self.watch)
         measured = (*self.pg, *self.pgbouncer) if self.watch else ()
         mirrored = self.backup if self.settings.backup_copy_address else ()
         locked = self.backup if self.settings.backup_s3_address else ()
         drilled = self.backup if self.settings.backup_drill else ()
-        # One a machine, on the same address each time: wherever the primary is, it is beside it.
+        # Each machine has one relay, always at the same address, so the primary always has one.
         beside = {self.machine(name): name for name in reversed(self.pg)}
         outward = self.settings.import_address or self.settings.catalog.foreign
         outward = outward or self.settings.ldap_address
@@ -126,41 +126,41 @@ class Topology:
 
     @property
     def container_names(self) -> tuple[str, ...]:
-        """Their names, without the cluster's."""
+        """The containers' names, without the cluster prefix."""
         return tuple(c.name for c in self.containers)
 
     @property
     def consumers(self) -> tuple[Container, ...]:
-        """Every container that reads delivered files, also those that live as long as a command."""
+        """Every container that reads delivered files, including those of a single command."""
         copy = (Container(f"{node}-{COPY}", Role.COPY, node) for node in self.backup)
         return (*self.containers, OPERATOR, *copy)
 
     @property
     def gateways(self) -> tuple[str, ...]:
-        """The doors of PostgreSQL's pods."""
+        """The gateway containers of the PostgreSQL pods."""
         return tuple(c.name for c in self.containers if c.role is Role.GATEWAY)
 
     @property
     def pause_containers(self) -> tuple[str, ...]:
-        """What holds the network namespaces of all pods, each with its packet filter."""
+        """The `-net` containers, each holding a pod's network namespace and packet filter."""
         return tuple(c.name for c in self.containers if c.role in (Role.HOLDER, Role.GUARD))
 
     def services(self, node: str) -> tuple[str, ...]:
-        """Return a node's containers in the order in which they start: its network first."""
+        """Return a node's containers in start order, its pause container first."""
         return tuple(c.name for c in self.containers if c.node == node)
 
     @property
     def several(self) -> bool:
-        """Tell whether the nodes are on servers of their own, and not together on this machine."""
+        """Tell whether the cluster spans several machines."""
         return len(self.machines) > 1
 
     @cached_property
     def subnets(self) -> dict[str, IPv4Network]:
-        """Return the addresses of each network."""
+        """The subnet of each network."""
         return subnets(self.settings.subnet)
 
     def networks(self, kind: str) -> tuple[str, ...]:
-        """Return the engine's networks that a kind of node is on: one leads to other machines."""
+        """Return the engine networks of a kind of node; on several machines, `front` is added."""
         return tuple(dict.fromkeys((*ATTACHED[kind], *(["front"] if self.several else []))))
 
     def container(self, name: str) -> LocatedName:
@@ -168,15 +168,15 @@ class Topology:
         return self.there(f"{self.settings.cluster_name}-{name}", name)
 
     def service(self, name: str) -> LocatedName:
-        """Return a container's name for compose, which each machine is told of its own only."""
+        """Return a container's Compose service name, located on the machine that runs it."""
         return self.there(name, name)
 
     def there(self, thing: str, name: str) -> LocatedName:
-        """Return the name of something that is where a node's or a container's machine is."""
+        """Return ``thing`` as a name located on the machine of the node or container ``name``."""
         return LocatedName(thing, self.machine(name.partition("-")[0]))
 
     def short(self, container: str) -> str:
-        """Return the name that :meth:`container` was given; the engine may say ``/`` before it."""
+        """Undo :meth:`container`: strip the cluster prefix, and the engine's leading ``/``."""
         return container.removeprefix("/").removeprefix(self.container(""))
 
     def address(self, node: str, network: str) -> IPv4Address:
@@ -188,25 +188,25 @@ class Topology:
         return self.subnets[network][FIRST_HOST[kind] + index - 1]
 
     def seen(self, node: str, network: str, by: str) -> IPv4Address:
-        """Return the address at which a node is reached by another, and comes to it.
+        """Return a node's address as the node ``by`` sees it, as destination and as source.
 
-        Its own on the networks of one machine; its machine's from another.
+        This is its own address on the same machine, and its machine's address from another one.
         """
         machine = self.machine(node)
         there = machine != self.machine(by)
         return IPv4Address(machine.address) if there else self.address(node, network)
 
     def pooler_addresses(self) -> list[IPv4Address]:
-        """Return the addresses that load balancers see PgBouncer at, and tell PostgreSQL."""
+        """Return PgBouncer's addresses as the load balancers see them and pass to PostgreSQL."""
         both = ((pooler, balancer) for pooler in self.pgbouncer for balancer in self.haproxy)
         return list(dict.fromkeys(self.seen(pooler, "pool", by) for pooler, by in both))
 
     def inside(self, node: str, network: str) -> LocatedName:
-        """Return a node's own address, where only its machine (and who enters it) finds it."""
+        """Return a node's own address, located on its machine: only there is it reachable."""
         return self.there(str(self.address(node, network)), node)
 
     def gateway_address(self, network: str) -> IPv4Address:
-        """Return the bridge's address: what the cluster sees of a client on the host."""
+        """Return the bridge's address, which the cluster sees for a client on the host."""
         return self.subnets[network][1]
 
     @property
@@ -222,18 +222,18 @@ class Topology:
 
     @property
     def only_from(self) -> IPv4Network | None:
-        """The only clients' addresses when ports are published on loopback; None: any.
+        """The only allowed client network when ports are published on loopback; else None.
 
-        The engine shows this machine at the bridge's address, but some versions also let a
-        neighbour through who routes to a container's own address by this machine.
+        Local clients appear at the bridge's address, but some engine versions also let in a
+        neighbour that routes to a container's own address through this machine.
         """
         loopback = IPv4Address(self.settings.bind_address).is_loopback
         return self.subnets["front"] if loopback and not self.several else None
 
     def bridge_within(self, networks: Iterable[str]) -> IPv4Address | None:
-        """Return the bridge's address if some client networks hold it without meaning to.
+        """Return the bridge's address if the client networks include it by accident.
 
-        While the engine's firewall rules are missing, its proxy shows every client there.
+        While the engine's firewall rules are missing, its proxy shows every client at that address.
         """
         bridge = self.gateway_address("front")
         holding = [one for one in map(IPv4Network, networks) if bridge in one]
@@ -241,7 +241,7 @@ class Topology:
         return bridge if holding and not (meant or self.only_from) else None
 
     def datacenter(self, node: str) -> str:
-        """Return where a node is."""
+        """Return a node's datacentre."""
         return self.inventory.node(node).datacenter
 
     @property
@@ -263,18 +263,18 @@ class Topology:
         return self.inventory.node(node).priority
 
     def reads_first(self, balancer: str) -> tuple[str, ...]:
-        """Return the PostgreSQL nodes that a load balancer sends reads to before the others.
+        """Return the PostgreSQL nodes that a load balancer prefers for reads.
 
-        Those of its own datacentre, unless .env treats all alike or there is none.
+        These are the nodes of its datacentre, if it has any and HAPROXY_RO_PREFERENCE is `locale`.
         """
         near = tuple(node for node in self.pg if self.datacenter(node) == self.datacenter(balancer))
         return near if near and self.settings.haproxy_ro_preference == "locale" else self.pg
 
     def sync_priority(self, node: str) -> int:
-        """Return the rank of a PostgreSQL node as a synchronous standby (0: never one).
+        """Return a PostgreSQL node's priority as a synchronous standby (0: never one).
 
-        Patroni replaces one by another of a higher rank as soon as it streams (sync.py,
-        _ReplicaList): two ranks, and not `priority`, so that equals do not swap.
+        Patroni replaces a standby as soon as one of higher priority streams (sync.py,
+        _ReplicaList). Using two levels rather than `priority` keeps equivalent nodes from swapping.
         """
         if not self.is_remote(node):
             return 2
@@ -282,10 +282,10 @@ class Topology:
 
     @property
     def synchronous_nodes(self) -> int:
-        """How many standbys a commit waits for.
+        """The number of standbys that a commit waits for.
 
-        One; but with REMOTE_REPLICATION=synchrone as many as make one of them remote, whoever of
-        the preferred datacentre is the primary: its loss then loses nothing.
+        This is one, except with REMOTE_REPLICATION=synchrone: it is then large enough to include a
+        remote standby, so that losing the preferred datacentre loses no commit.
         """
         preferred = [node for node in self.pg if not self.is_remote(node)]
         remote = len(self.pg) - len(preferred)
@@ -294,9 +294,9 @@ class Topology:
 
     @property
     def direct_connections(self) -> int:
-        """The connections that one PostgreSQL takes at most from applications by 5000 or 5001.
+        """The most connections that one PostgreSQL takes from applications on 5000 or 5001.
 
-        What is left once the PgBouncer have theirs; their session entries draw on it too.
+        This is what the PgBouncer pools leave; their session entries draw on it too.
         """
         s = self.settings
         return s.pg_max_connections - len(self.pgbouncer) * s.pooler_connections - PG_RESERVED

@@ -1,7 +1,7 @@
-"""The inventory of certificates: one table from which all are issued, delivered and checked.
+"""Specify every certificate of the cluster; all are issued, delivered and checked from here.
 
-Nine planes, one authority each. A plane says who may talk to whom; a certificate of one plane
-opens no door of another.
+A *plane* is a trust domain with its own certificate authority (CA); there are nine. A listener
+accepts the clients of one plane only, so a certificate of one plane is useless in any other.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PLANES = (
     "backup",
 )
 
-# The authorities that each role needs to recognise those it talks to.
+# Each role trusts the CAs of these planes, to verify its peers.
 TRUSTED = {
     Role.ETCD: ("dcs-peer", "dcs-client"),
     Role.PG: ("dcs-client", "rest", "server", "pg-client", "backup"),
@@ -43,9 +43,9 @@ TRUSTED = {
     Role.TOOLS: ("dcs-client", "rest", "server", "syslog"),
 }
 
-# Every etcd member carries this name besides its own: the only one that peers accept.
+# Every etcd member's certificate also has this name, the only one that peers accept.
 ETCD_PEER_NAME = "etcd-peer"
-# Whoever watches: measures are shown to this name, and nothing else is.
+# This is the monitoring client's name: it may read metrics, and nothing else.
 WATCH = "watch"
 
 
@@ -76,7 +76,7 @@ def certificates(topology: Topology) -> tuple[Certificate, ...]:
         *_dcs(topology),
         *_rest(topology),
         *_tunnel(topology),
-        *_server(topology),
+        *_server_plane(topology),
         *_pg_clients(topology),
         *_admin(topology),
         *_syslog(topology),
@@ -89,13 +89,15 @@ def _dcs(topology: Topology) -> list[Certificate]:
     rows = []
     for node in topology.etcd:
         names = (node, ETCD_PEER_NAME)
-        rows.append(_both("dcs-peer", node, "", names, node, "dcs-peer"))
-    # The JSON gateway calls etcd itself with the server's certificate: both usages (and,
-    # for the same reason as above, no CN).
+        rows.append(_server_and_client("dcs-peer", node, "", names, node, "dcs-peer"))
+    # etcd's JSON gateway calls etcd with the server's certificate, which thus needs both usages and
+    # no CN (see `CertificateSpec`).
     for node in topology.etcd:
         loop = ("localhost",)
         rows.append(
-            _both("dcs-client", node, "", (node, *loop), node, "dcs-server", ips=("127.0.0.1",))
+            _server_and_client(
+                "dcs-client", node, "", (node, *loop), node, "dcs-server", ips=("127.0.0.1",)
+            )
         )
     rows += [
         _client("dcs-client", f"patroni.{node}", "", node, "dcs-client") for node in topology.pg
@@ -109,9 +111,9 @@ def _rest(topology: Topology) -> list[Certificate]:
         gateway = f"{node}-gw"
         loop = f"loopback.{node}"
         rows += [
-            _server_("rest", node, (node,), (), gateway, "rest-server"),
+            _server("rest", node, (node,), (), gateway, "rest-server"),
             _client("rest", f"gateway.{node}", f"gateway.{node}", gateway, "rest-client"),
-            _server_("rest", loop, (loop, "localhost"), ("127.0.0.1",), node, "rest-server"),
+            _server("rest", loop, (loop, "localhost"), ("127.0.0.1",), node, "rest-server"),
             _client("rest", f"patroni.{node}", f"patroni.{node}", node, "rest-client"),
         ]
     rows += [_client("rest", node, node, node, "rest-client") for node in topology.haproxy]
@@ -121,14 +123,14 @@ def _rest(topology: Topology) -> list[Certificate]:
 def _tunnel(topology: Topology) -> list[Certificate]:
     return [
         *(
-            _server_("tunnel", node, (node,), (), f"{node}-gw", "tunnel-server")
+            _server("tunnel", node, (node,), (), f"{node}-gw", "tunnel-server")
             for node in topology.pg
         ),
         *(_client("tunnel", node, node, node, "tunnel-client") for node in topology.haproxy),
     ]
 
 
-def _server(topology: Topology) -> list[Certificate]:
+def _server_plane(topology: Topology) -> list[Certificate]:
     """Return the only certificates that applications see.
 
     PostgreSQL carries every name under which its clients reach HAProxy, because their TLS
@@ -137,54 +139,54 @@ def _server(topology: Topology) -> list[Certificate]:
     dns, ips = _published(topology)
     balancers = (LOAD_BALANCERS, *topology.haproxy)
     return [
-        *(_server_("server", n, (n, *balancers, *dns), ips, n, "pg-server") for n in topology.pg),
-        *(_server_("server", n, (n, *dns), ips, n, "pgbouncer-server") for n in topology.pgbouncer),
+        *(_server("server", n, (n, *balancers, *dns), ips, n, "pg-server") for n in topology.pg),
+        *(_server("server", n, (n, *dns), ips, n, "pgbouncer-server") for n in topology.pgbouncer),
         *(
-            _server_("server", COPY, (COPY, *dns), ips, f"{node}-{COPY}", "pg-server")
+            _server("server", COPY, (COPY, *dns), ips, f"{node}-{COPY}", "pg-server")
             for node in topology.backup
         ),
     ]
 
 
 def _admin(topology: Topology) -> list[Certificate]:
-    """Return the administration pages' certificates.
+    """Return the certificates of HAProxy's administration pages.
 
-    Not of plane ``server``: with one of those, and the same names, a load balancer that was
-    taken could stand in for PostgreSQL before the clients whose connections it carries.
+    They are not in plane ``server``: with such a certificate and the same names, a compromised load
+    balancer could impersonate PostgreSQL to the clients whose connections it carries.
     """
     dns, ips = _published(topology)
-    return [_server_("admin", n, (n, *dns), ips, n, "admin-server") for n in topology.haproxy]
+    return [_server("admin", n, (n, *dns), ips, n, "admin-server") for n in topology.haproxy]
 
 
 def _syslog(topology: Topology) -> list[Certificate]:
-    """Return those of the log: a collector's, for a house that has none, and of who sends to it."""
+    """Return the syslog senders' certificates, and one for a collector that lacks its own."""
     name = topology.settings.certified("syslog")
     return [
-        _server_("syslog", "collector", (name,), (), TOOLS, "collector"),
+        _server("syslog", "collector", (name,), (), TOOLS, "collector"),
         *(_client("syslog", node, node, f"{node}-log", "syslog-client") for node in topology.pg),
     ]
 
 
 def _backup(topology: Topology) -> list[Certificate]:
-    """Return those of pgBackRest: who receives and who sends are apart, on both sides."""
+    """Return pgBackRest's certificates: each side has one as a server and one as a client."""
     rows = []
     for node in topology.pg if topology.backup else ():
         rows += [
-            _server_("backup", node, (node,), (), f"{node}-agent", "backup-server"),
+            _server("backup", node, (node,), (), f"{node}-agent", "backup-server"),
             _client("backup", f"archive.{node}", f"archive.{node}", node, "backup-client"),
         ]
     for node in topology.backup:
         rows += [
-            _server_("backup", node, (node,), (), node, "backup-server"),
+            _server("backup", node, (node,), (), node, "backup-server"),
             _client("backup", f"jobs.{node}", f"jobs.{node}", f"{node}-jobs", "backup-client"),
         ]
     return rows
 
 
 def _watch(topology: Topology) -> list[Certificate]:
-    """Return those of who measures, and of who asks: one name in each plane that it asks."""
+    """Return the certificates of the exporters, and of the monitoring node in each plane."""
     rows = [
-        _server_("admin", c.node, (c.node,), (), c.name, "metrics-server")
+        _server("admin", c.node, (c.node,), (), c.name, "metrics-server")
         for c in topology.containers
         if c.role in (Role.METRICS, Role.DISK)
     ]
@@ -192,9 +194,9 @@ def _watch(topology: Topology) -> list[Certificate]:
     for node in topology.watch:
         home, loop = str(topology.address(node, "dcs")), f"loopback.{node}"
         rows += [
-            _server_("admin", node, (node, *dns), ips, node, "admin-server"),
-            _server_("admin", loop, (loop,), (), f"{node}-alerts", "alerts-server"),
-            # etcd compares this one with where its client is.
+            _server("admin", node, (node, *dns), ips, node, "admin-server"),
+            _server("admin", loop, (loop,), (), f"{node}-alerts", "alerts-server"),
+            # etcd checks this address against the client's source address.
             replace(_client("dcs-client", WATCH, "", node, "dcs-client"), ips=(home,)),
             _client("rest", WATCH, WATCH, node, "rest-client"),
             _client("admin", WATCH, WATCH, node, "admin-client"),
@@ -233,7 +235,7 @@ def _pg_clients(topology: Topology) -> list[Certificate]:
     ]
 
 
-def _both(  # noqa: PLR0913  # a row of the table
+def _server_and_client(  # noqa: PLR0913  # a row of the table
     plane: str,
     name: str,
     common_name: str,
@@ -246,7 +248,7 @@ def _both(  # noqa: PLR0913  # a row of the table
     return Certificate(plane, name, common_name, dns, ips, True, True, container, file)
 
 
-def _server_(
+def _server(
     plane: str,
     name: str,
     dns: tuple[str, ...],

@@ -1,4 +1,4 @@
-"""The credentials: what each secret of ``.env`` opens, and who may hold it in clear.
+"""List what each secret of ``.env`` gives access to, and which roles may hold it in clear.
 
 The audit checks the delivered files against this table, and docs/securite.md follows it.
 """
@@ -16,13 +16,13 @@ from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import Settings
 from citadelle.model.topology.roles import Role
 
-# etcd's user for Patroni, whose rights end at the cluster's prefix.
+# Patroni logs in to etcd as this user, whose rights are limited to the cluster's prefix.
 PATRONI_USER = "patroni"
 # A key has no user.
 NOBODY = "–"
-# PostgreSQL's for the agents of the backups; without a password, it only enters by their socket.
+# The backup agents use this PostgreSQL role; it has no password and logs in only by their socket.
 BACKUP_ROLE = "citadelle_backup"
-# Every door that a password is part of the proof of; a certificate is another part of most.
+# These are all the listeners that check a password; most also check a certificate.
 PASSWORD_LISTENERS = {
     "postgresql-loopback": "PostgreSQL, superutilisateur, boucle locale du pod",
     "postgresql-replication": "PostgreSQL, réplication entre pods",
@@ -41,12 +41,12 @@ PASSWORD_LISTENERS = {
 
 @dataclass(frozen=True)
 class Credential:
-    """One secret: whose it is, the doors of PASSWORD_DOORS that it opens, who holds it in clear.
+    """A secret, with its user, the PASSWORD_LISTENERS that accept it, and its holders.
 
-    ``user`` is a variable of ``.env``, or the name itself where etcd imposes it (``root``) or
-    Patroni's own configuration does (``patroni``). ``holders`` are the roles whose delivered
-    files hold the secret; nobody else's may. ``rolling``: it may change node by node, for
-    no two machines prove themselves to each other by it.
+    ``user`` is a variable of ``.env``, or the name itself where etcd (``root``) or Patroni's
+    configuration (``patroni``) fixes it. ``holders`` are the only roles whose delivered files may
+    hold the secret in clear. A ``rolling`` secret may change node by node, because machines do not
+    authenticate to each other with it.
     """
 
     user: str
@@ -60,7 +60,7 @@ CREDENTIALS = (
     Credential("POSTGRES_USER", "POSTGRES_PASSWORD", ("postgresql-loopback",), (Role.PG,)),
     Credential("REPLICATOR_USER", "REPLICATOR_PASSWORD", ("postgresql-replication",), (Role.PG,)),
     Credential("REWIND_USER", "REWIND_PASSWORD", ("postgresql-rewind",), (Role.PG,)),
-    # `invoke bench` and the operator's psql; PostgreSQL and PgBouncer know its SCRAM verifier.
+    # `invoke bench` and the operator's psql use it; the servers only have its SCRAM verifier.
     Credential(
         "APP_USER",
         "APP_PASSWORD",
@@ -68,7 +68,7 @@ CREDENTIALS = (
         (Role.TOOLS,),
         rolling=True,
     ),
-    # In PgBouncer's list because it reads the console's statistics.
+    # It is in PgBouncer's user list because it reads the console's statistics.
     Credential(
         "MONITORING_USER",
         "MONITORING_PASSWORD",
@@ -106,7 +106,7 @@ def held_by(role: Role) -> frozenset[str]:
     return frozenset((*(c.secret for c in CREDENTIALS if role in c.holders), *lent))
 
 
-# What cannot be changed by who does not know the old one, and what a new one would meet.
+# These secrets cannot be changed without the old value; each has what a new one would break.
 KEPT = {
     "ETCD_ROOT_PASSWORD": "etcd refuserait tout",
     "BACKUP_KEY": "le dépôt des sauvegardes ne s'ouvrirait plus",
@@ -115,16 +115,16 @@ KEPT = {
 
 @cache
 def digest(settings: Settings, name: str) -> str:
-    """Return what tells one value of a secret from another, and not what it is (scrypt)."""
+    """Return a scrypt digest that detects a change of a secret without revealing it."""
     secret, salt = settings.secrets()[name].reveal(), settings.cluster_name
-    # Not hashlib's: in FIPS mode, the system's OpenSSL has none.
+    # hashlib's scrypt is avoided because the system's OpenSSL lacks it in FIPS mode.
     return Scrypt(salt.encode(), length=16, n=2**14, r=8, p=1).derive(secret.encode()).hex()
 
 
 def internal_digest(secrets: Mapping[str, Secret]) -> str:
     """Return the SHA-256 (hexadecimal) of all secrets that cannot change node by node.
 
-    Of all together, each of 20 letters at least: whoever reads the digest can try no single one.
+    They are hashed together and each has 20 characters or more, so none can be guessed alone.
     """
     total = hashlib.sha256()
     for credential in CREDENTIALS:

@@ -1,4 +1,4 @@
-"""Which volumes ``machines.yml`` puts on a dedicated disk, and who measures those disks."""
+"""Map volumes to the dedicated disks of ``machines.yml``, and say which exporter measures each."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import DISKS
 from citadelle.model.topology.roles import UID, Role
 
-# In the containers: the WAL's disk (docker/postgres/disks.py), and those that are only measured.
+# Containers mount the WAL disk (docker/postgres/disks.py) and the gauge volumes at these paths.
 WAL, GAUGES = "/var/lib/wal", "/var/lib/disques"
 
 
 def node_of(volume: str) -> str:
-    """Return whose volume it is: ``pg1`` for ``data-pg1``, and for a copy of it."""
+    """Return a volume's node: ``pg1`` for ``data-pg1``, and for a copy of it."""
     return volume.rpartition("-")[2]
 
 
 def is_wal(volume: str) -> bool:
-    """Tell whether it is one of those that only exist for a dedicated disk."""
+    """Tell whether this is a WAL volume, which only exists with a dedicated disk."""
     return volume.startswith("wal-")
 
 
@@ -33,7 +33,7 @@ def owner(volume: str) -> tuple[int, int]:
 
 
 def paths(topology: Topology) -> dict[str, str]:
-    """Return the mount point of each volume that has a disk, by its name without the cluster's."""
+    """Return the mount point of each volume on a dedicated disk, by its unprefixed name."""
     return {
         f"{part}-{node.name}": path
         for node in topology.inventory.nodes
@@ -43,16 +43,16 @@ def paths(topology: Topology) -> dict[str, str]:
 
 
 def wal(topology: Topology, node: str) -> list[str]:
-    """Return the volume of a node's WAL, to mount at WAL; nothing when it is among them."""
+    """Return a node's WAL volume, to mount at WAL; none when the WAL is with the data."""
     name = f"wal-{node}"
     return [f"{topology.settings.cluster_name}_{name}"] if name in paths(topology) else []
 
 
 def gauges(topology: Topology, node: str) -> dict[str, str]:
-    """Return the volumes whose disk a node's exporter measures beside its own, by gauge.
+    """Return the other volumes whose disk a node's exporter measures, by gauge name.
 
-    A gauge is a volume on the mount point itself, where nothing can be read: the exporter does not
-    depend on the data, nor stop with them. etcd has no exporter: a neighbour measures for it.
+    A gauge is a volume on the mount point itself, where no data can be read: the exporter thus does
+    not depend on the data volume. etcd has no exporter, so a node of its machine measures it.
     """
     machine, wanted = topology.machine(node), paths(topology)
     near = [one for one in (*topology.pg, *topology.backup) if topology.machine(one) == machine]
@@ -61,7 +61,7 @@ def gauges(topology: Topology, node: str) -> dict[str, str]:
     volumes = [f"wal-{node}", f"log-{node}"]
     if node == near[0]:
         volumes += [f"data-{one}" for one in topology.etcd if topology.machine(one) == machine]
-    # Another path is another volume: the engine cannot change one.
+    # The name includes the path, because the engine cannot change a volume's path.
     return {
         f"gauge{hashlib.sha256(f'{v}{wanted[v]}'.encode()).hexdigest()[:8]}-{node}": v
         for v in volumes
@@ -70,12 +70,12 @@ def gauges(topology: Topology, node: str) -> dict[str, str]:
 
 
 def folder(cluster: str, volume: str) -> str:
-    """Return where a volume is below a mount point: there is no such folder without the disk."""
+    """Return a volume's directory below a mount point; it is absent if the disk is unmounted."""
     return f"{cluster}/{volume}"
 
 
 def devices(topology: Topology) -> dict[str, str]:
-    """Return the directory of the machine that each volume stands for, gauges included."""
+    """Return the host directory that each volume is bound to, gauges included."""
     wanted, name = paths(topology), topology.settings.cluster_name
     measured = (row for node in topology.nodes for row in gauges(topology, node).items())
     return {

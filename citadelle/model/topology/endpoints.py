@@ -1,4 +1,4 @@
-"""Where clients find the cluster: the services that machines publish, and their ports."""
+"""List the services that machines publish for clients, with their addresses and ports."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from citadelle.model.settings import Settings
 from citadelle.model.topology.inventory import Inventory
 
-# By service: the variable of its ports, and the kind of node that offers it.
+# Each service maps to the variable of its published ports and to the kind of node that offers it.
 PUBLISHED = {
     "rw": ("haproxy_rw_published_ports", "haproxy"),
     "ro": ("haproxy_ro_published_ports", "haproxy"),
@@ -18,7 +18,7 @@ PUBLISHED = {
 
 
 def inner(service: str) -> str:
-    """Return the variable of the port inside that a service's published ports lead to."""
+    """Return the variable of the container port behind a service's published ports."""
     return PUBLISHED[service][0].replace("published_ports", "port").upper()
 
 
@@ -33,30 +33,31 @@ class Endpoint:
 
     @property
     def page(self) -> str:
-        """The address of the supervision's live page."""
+        """The URL of the live monitoring page."""
         return f"https://{self.host}:{self.port}/user/"
 
 
-def published_endpoints(settings: Settings, places: Inventory) -> tuple[Endpoint, ...]:
-    """Return every published service: the k-th node of a kind on one machine has the k-th port.
+def published_endpoints(settings: Settings, inventory: Inventory) -> tuple[Endpoint, ...]:
+    """Return every endpoint: on one machine, the k-th node of a kind has the k-th published port.
 
-    On several machines, the one node of a kind has its machine's address and the port inside: the
-    poolers of other machines use it too.
+    On several machines, each has at most one node of a kind, which is published on the machine's
+    address and on its container port; the poolers of other machines use it too.
     """
-    if len(places.machines) > 1:
+    if len(inventory.machines) > 1:
         return tuple(
-            Endpoint(service, node.name, places.machine(node.name).address, port)
+            Endpoint(service, node.name, inventory.machine(node.name).address, port)
             for service, (_, kind) in PUBLISHED.items()
             for port in [getattr(settings, inner(service).lower())]
-            for node in places.of(kind)
+            for node in inventory.of(kind)
         )
     bind = settings.bind_address
-    # Published everywhere: this machine's clients use loopback, which certificates carry.
+    # When all addresses are bound, local clients use loopback, which the certificates include.
     host = "127.0.0.1" if bind == "0.0.0.0" else bind  # noqa: S104
     found = []
     for service, (variable, kind) in PUBLISHED.items():
-        free = {machine.name: iter(getattr(settings, variable)) for machine in places.machines}
+        free = {machine.name: iter(getattr(settings, variable)) for machine in inventory.machines}
         found += [
-            Endpoint(service, node.name, host, next(free[node.machine])) for node in places.of(kind)
+            Endpoint(service, node.name, host, next(free[node.machine]))
+            for node in inventory.of(kind)
         ]
     return tuple(found)

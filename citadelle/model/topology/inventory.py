@@ -1,6 +1,6 @@
-"""Where the nodes are: ``machines.yml``, read and checked; each refusal names its line.
+"""Model the machines and their nodes, and read ``machines.yml``; each error names its line.
 
-What the nodes are together is judged by :mod:`citadelle.model.validation.inventory_rules`.
+:mod:`citadelle.model.validation.inventory_rules` validates the cluster as a whole.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ TITLES |= {"backup": "dépôt de sauvegardes", "watch": "supervision"}
 NUMBERS = range(1, 10)
 NODE = re.compile(rf"({'|'.join(KINDS)})[1-9]")
 MAX_PRIORITY = 1000
-# By kind of node, what may have a dedicated disk, and the volumes that go there.
+# By kind of node, each key of ``disks`` maps to the volumes that go on that disk.
 DISKS: dict[str, dict[str, tuple[str, ...]]] = {
     "etcd": {"data": ("data",)},
     "pg": {"data": ("data",), "wal": ("wal",), "logs": ("log",)},
     "backup": {"repository": ("archive", "backup", "drill")},
 }
-# What ssh(1) takes for a destination; a word that begins with a dash would be an option.
+# This matches an ssh(1) destination; one that began with a dash would be read as an option.
 DESTINATION = re.compile(r"[\w@.:/\[\]][\w@.:/\[\]-]*")
 
 
 def kind_of(node: str) -> str:
-    """Return what a node is: ``pg`` for ``pg1``."""
+    """Return a node's kind: ``pg`` for ``pg1``."""
     return node.rstrip("0123456789")
 
 
@@ -48,21 +48,21 @@ def _kinds() -> str:
 
 
 def reserved(kind: str) -> tuple[str, ...]:
-    """Return every name that a node of a kind may ever have.
+    """Return every name that a node of this kind may ever have.
 
-    Who only needs to know the name is told all of them: a node that joins later disturbs nobody.
+    A configuration that lists them all does not change when a node joins later.
     """
     return tuple(f"{kind}{number}" for number in NUMBERS)
 
 
 def refusal(line: int, text: str) -> str:
-    """Return what is wrong at a line of the file, as operators read it."""
+    """Prefix an error message with the file's name and the line."""
     return f"{FILE}, ligne {line} : {text}"
 
 
 @dataclass(frozen=True)
 class Node:
-    """One node; ``rack`` is what fails together, ``priority`` that of a PostgreSQL."""
+    """A node; ``rack`` is its failure domain, ``priority`` a PostgreSQL's failover priority."""
 
     name: str
     line: int
@@ -75,7 +75,7 @@ class Node:
 
     @property
     def kind(self) -> str:
-        """What it is."""
+        """The node's kind, one of KINDS."""
         return kind_of(self.name)
 
 
@@ -86,7 +86,7 @@ class Inventory:
     datacenters: tuple[str, ...]
     machines: tuple[Machine, ...]
     nodes: tuple[Node, ...]
-    # Of the datacentres' list.
+    # This is the line of ``datacenters`` in the file.
     line: int = 1
 
     def of(self, kind: str) -> tuple[Node, ...]:
@@ -94,7 +94,7 @@ class Inventory:
         return tuple(node for node in self.nodes if node.kind == kind)
 
     def node(self, name: str) -> Node:
-        """Return one node; KeyError when there is none of this name."""
+        """Return the node with this name, or raise KeyError."""
         found = {node.name: node for node in self.nodes}
         return found[name]
 
@@ -105,7 +105,7 @@ class Inventory:
 
 
 class _Mapping(dict[str, Any]):
-    """A mapping of the file that remembers its lines."""
+    """A YAML mapping that remembers the line of each key."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -113,10 +113,10 @@ class _Mapping(dict[str, Any]):
 
 
 class _Loader(yaml.SafeLoader):
-    """YAML without its silence about a key that is written twice."""
+    """A YAML loader that refuses duplicate keys."""
 
     def mapping(self, node: yaml.MappingNode) -> _Mapping:
-        """Return the keys as texts, with their lines."""
+        """Build a mapping with string keys, and record their lines."""
         found = _Mapping()
         for key, value in node.value:
             name, line = str(key.value), key.start_mark.line + 1
@@ -151,24 +151,24 @@ def parse(text: str) -> Inventory:
         line = mark.line + 1 if mark else 1
         raise CitadelleError(refusal(line, f"YAML illisible ({reason})")) from None
     reader = _Reader()
-    places = reader.places(found)
+    inventory = reader.inventory(found)
     if reader.problems:
         raise CitadelleError("\n".join(reader.problems))
-    return places
+    return inventory
 
 
 class _Reader:
-    """Takes the file apart, and notes what is wrong."""
+    """A parser of the loaded YAML, which collects every problem."""
 
     def __init__(self) -> None:
         self.problems: list[str] = []
 
-    def places(self, found: object) -> Inventory:
-        """Return all of it."""
+    def inventory(self, found: object) -> Inventory:
+        """Parse the whole document."""
         top = self._mapping(found, 1, "le fichier", ("datacenters", "machines"))
         sites = top.get("datacenters")
-        if not isinstance(sites, list) or not sites or not all(map(_named, sites)):
-            self._wrong(top.lines.get("datacenters", 1), "datacenters : attendu, [dc1, remote]")
+        if not isinstance(sites, list) or not sites or not all(map(_is_name, sites)):
+            self._report(top.lines.get("datacenters", 1), "datacenters : attendu, [dc1, remote]")
             sites = []
         machines: list[Machine] = []
         nodes: list[Node] = []
@@ -179,33 +179,33 @@ class _Reader:
             values = self._mapping(row, line, name, keys)
             machines.append(self._machine(name, line, values))
             nodes += self._nodes(machines[-1], values, tuple(map(str, sites)))
-        self._once(nodes)
+        self._check_unique(nodes)
         nodes.sort(key=lambda node: (KINDS.index(node.kind), node.name))
         line = top.lines.get("datacenters", 1)
         return Inventory(tuple(map(str, sites)), tuple(machines), tuple(nodes), line)
 
     def _machine(self, name: str, line: int, values: _Mapping) -> Machine:
         ssh, address = str(values.get("ssh") or ""), str(values.get("address") or "")
-        if not _named(name):
-            self._wrong(line, f"« {name} » n'est pas un nom de machine (lettres, chiffres, « - »)")
+        if not _is_name(name):
+            self._report(line, f"« {name} » n'est pas un nom de machine (lettres, chiffres, « - »)")
         if ssh and not DESTINATION.fullmatch(ssh):
-            self._wrong(values.lines["ssh"], f"ssh : « {ssh} » n'est pas une destination de ssh")
+            self._report(values.lines["ssh"], f"ssh : « {ssh} » n'est pas une destination de ssh")
         if address and not is_address(address):
-            self._wrong(values.lines["address"], f"address : « {address} » n'est pas une IPv4")
+            self._report(values.lines["address"], f"address : « {address} » n'est pas une IPv4")
         engine = str(values.get("engine") or "").strip().lower()
         if engine not in ("", "docker", "podman"):
-            self._wrong(values.lines["engine"], f"engine : « {engine} » n'est ni docker ni podman")
+            self._report(values.lines["engine"], f"engine : « {engine} » n'est ni docker ni podman")
         return Machine(name, ssh, address, line, engine)
 
     def _nodes(self, machine: Machine, own: _Mapping, sites: tuple[str, ...]) -> Iterator[Node]:
         if own.get("nodes") == {}:
-            return  # in reserve
+            return  # a spare machine
         line = own.lines.get("nodes", machine.line)
         rows = self._mapping(own.get("nodes"), line, f"nœuds de {machine.name}")
         for name, row in rows.items():
             line = rows.lines[name]
             if not NODE.fullmatch(name):
-                self._wrong(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")
+                self._report(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")
                 continue
             extra = ["priority"] if kind_of(name) == "pg" else []
             extra += ["disks"] if kind_of(name) in DISKS else []
@@ -215,7 +215,7 @@ class _Reader:
             site = str(values.get("datacenter") or own.get("datacenter") or "")
             if sites and site not in sites:
                 known = ", ".join(sites)
-                self._wrong(line, f"{name} : datacenter « {site} » inconnu (connus : {known})")
+                self._report(line, f"{name} : datacenter « {site} » inconnu (connus : {known})")
             rack = str(values.get("rack") or own.get("rack") or machine.name)
             priority = self._priority(name, line, values) if "priority" in extra else 0
             disks = tuple(self._disks(name, values)) if "disks" in {*extra} & {*values} else ()
@@ -230,28 +230,28 @@ class _Reader:
                 yield key, str(path)
             else:
                 wanted = "attendu, le point de montage d'un disque, comme /srv/disque1"
-                self._wrong(rows.lines[key], f"{name}, {key} : {wanted}")
+                self._report(rows.lines[key], f"{name}, {key} : {wanted}")
 
     def _priority(self, name: str, line: int, values: _Mapping) -> int:
         found = values.get("priority")
         if isinstance(found, int) and 0 <= found <= MAX_PRIORITY:
             return int(found)
-        self._wrong(line, f"{name} : priority attendue, de 0 (jamais promu) à {MAX_PRIORITY}")
+        self._report(line, f"{name} : priority attendue, de 0 (jamais promu) à {MAX_PRIORITY}")
         return 0
 
-    def _once(self, nodes: list[Node]) -> None:
+    def _check_unique(self, nodes: list[Node]) -> None:
         seen: dict[str, Node] = {}
         for node in nodes:
             if first := seen.get(node.name):
-                self._wrong(node.line, f"{node.name} est déjà sur {first.machine}")
+                self._report(node.line, f"{node.name} est déjà sur {first.machine}")
             seen[node.name] = node
 
     def _mapping(
         self, found: object, line: int, what: str, known: tuple[str, ...] = ()
     ) -> _Mapping:
-        """Return a mapping of known keys, an empty one after noting that it is none."""
+        """Check that a value is a mapping of known keys; a non-mapping gives an empty one."""
         if not isinstance(found, _Mapping) or not (found or known):
-            self._wrong(line, f"{what} : des lignes « nom: … » attendues")
+            self._report(line, f"{what} : des lignes « nom: … » attendues")
             return _Mapping()
         for name in found if known else ():
             if name not in known:
@@ -259,21 +259,21 @@ class _Reader:
                 hint = (
                     f"voulez-vous dire {close[0]} ?" if close else f"connues : {', '.join(known)}"
                 )
-                self._wrong(found.lines[name], f"clé inconnue {name} ({hint})")
+                self._report(found.lines[name], f"clé inconnue {name} ({hint})")
         return found
 
-    def _wrong(self, line: int, text: str) -> None:
+    def _report(self, line: int, text: str) -> None:
         self.problems.append(refusal(line, text))
 
 
-def _named(found: object) -> bool:
+def _is_name(found: object) -> bool:
     return isinstance(found, str) and is_host_name(found)
 
 
 def fill(example: str, changes: Mapping[str, object]) -> str:
-    """Return the text of an example with other values for some keys, or without them (None).
+    """Return an example's text with new values for some keys; None removes a key.
 
-    A node that the example does not have comes at the end, with the last machine's others.
+    A node that the example lacks is appended to the last machine's nodes.
     """
     left, lines = dict(changes), []
     for line in example.splitlines():

@@ -1,4 +1,4 @@
-"""Machines, and names that know the machine of what they name."""
+"""Model machines, and the names of objects that are located on one."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Machine:
-    """A server: how ssh(1) reaches it (not at all: it is this one), and the other machines.
+    """A server: its ssh(1) destination (empty for this machine) and its address for the others.
 
-    ``line`` is where ``machines.yml`` describes it; ``engine``, the one that it asks for, if any.
+    ``line`` is its line in ``machines.yml``; ``engine`` is the container engine it asks for, if
+    any.
     """
 
     name: str
@@ -23,21 +24,21 @@ HERE = Machine("cette machine")
 
 
 class LocatedName(str):
-    """The name of a container, volume, network or image, which knows the machine that has it.
+    """The name of a container, volume, network or image, tagged with the machine that has it.
 
-    So that whoever wants something of a container never asks where it is. Two machines may give
-    one name to two things: compared or in a set, they are one.
+    Callers thus never need to ask where an object is. Equality and hashing ignore the machine, so
+    two objects with the same name on two machines compare equal.
     """
 
     __slots__ = ("machine",)
     machine: Machine
 
     def __new__(cls, name: str, machine: Machine) -> LocatedName:
-        """Return the name; a string is made here, not in ``__init__``."""
+        """Create the name; `str` is immutable, so this cannot be done in ``__init__``."""
         located = super().__new__(cls, name)
         located.machine = machine
         return located
 
     def __getnewargs__(self) -> tuple[str, Machine]:  # type: ignore[override]  # of a plain string
-        """Return what a copy is made of."""
+        """Return the arguments with which `copy` and `pickle` recreate the name."""
         return str(self), self.machine

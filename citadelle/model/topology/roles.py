@@ -1,4 +1,4 @@
-"""What runs: the role of each container, its account, who reads its files."""
+"""Define the role of each container, its uid, and the owner of its delivered files."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ class Role(StrEnum):
     HOLDER = "holder"
     GUARD = "guard"
     LOG = "log"
-    # Of the backups: who lets a pod's data be read, who receives, who saves and forgets on time,
-    # who carries them to a second repository.
+    # For backups, in order: serves a pod's data, hosts the repository, runs backups and expiry,
+    # copies to SFTP, copies to S3, runs a restored copy.
     AGENT = "agent"
     BACKUP = "backup"
     JOBS = "jobs"
     MIRROR = "mirror"
     S3 = "s3"
     COPY = "copy"
-    # The way to the PostgreSQL from which databases come.
+    # This relays PostgreSQL's connections to external servers (import source, postgres_fdw, LDAP).
     IMPORT = "import"
     # keepalived, in the network of a machine that may hold the virtual address.
     VIP = "vip"
-    # Who measures a pod for Prometheus (of the repository, its disk alone); Prometheus with its
-    # page; who sends its alerts (Alertmanager).
+    # For monitoring, in order: a pod's exporter, the repository's disk exporter, Prometheus with
+    # its page, and Alertmanager.
     METRICS = "metrics"
     DISK = "disk"
     WATCH = "watch"
@@ -40,8 +40,8 @@ class Role(StrEnum):
     TOOLS = "tools"
 
 
-# The account that each role runs as: in Debian's range of system accounts (policy, 9.2.2), as the
-# packages' own scripts demand of an account that exists before them.
+# Each role runs under a uid in Debian's system range (policy, 9.2.2), as the packages' scripts
+# require of an account that already exists.
 UID = {
     Role.ETCD: 901,
     Role.PG: 902,
@@ -50,14 +50,14 @@ UID = {
     Role.PGBOUNCER: 904,
     Role.TOOLS: 905,
     Role.VIP: 908,
-    # The files are PostgreSQL's.
+    # These use PostgreSQL's uid, because they work on its files.
     **dict.fromkeys((Role.LOG, Role.COPY), 902),
-    # In PostgreSQL's group, which reads its data.
+    # This account is in PostgreSQL's group, which may read its data.
     **dict.fromkeys((Role.AGENT, Role.BACKUP, Role.JOBS, Role.MIRROR, Role.S3), 906),
     **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH, Role.ALERTS), 907),
 }
-# These start as root, read their files, then give up what they can (docker/pod, HAProxy's `user`):
-# a capability to read another account's files is not among those they have.
+# These start as root, read their files, then drop privileges (docker/pod, HAProxy's `user`). They
+# lack the capability to read another account's files, so root must own theirs.
 READ_AS_ROOT = (Role.GATEWAY, Role.HOLDER, Role.GUARD, Role.IMPORT)
 
 
@@ -75,9 +75,9 @@ class Container:
     node: str
 
 
-# In a network of their own beside the pod, which leads to one server of the house.
+# These have their own network namespace beside the pod, which leads only to the site's servers.
 OUTWARD = (Role.LOG, Role.MIRROR, Role.S3, Role.IMPORT)
-# Runs only while an operator's command does (`invoke etcdctl`, `patronictl`, `bench`).
+# This container only runs during an operator's command (`invoke etcdctl`, `patronictl`, `bench`).
 OPERATOR = Container(TOOLS, Role.TOOLS, TOOLS)
-# What `invoke restore` brings up beside the cluster, where the repository is.
+# `invoke restore` starts this restored copy beside the cluster, on the repository's machine.
 COPY = "copy"

@@ -1,6 +1,6 @@
-"""Memory, WAL, workers and pools that suit the machines of PostgreSQL: what `invoke tune` proposes.
+"""Size memory, WAL, workers and pools for the PostgreSQL machines, as `invoke tune` proposes.
 
-Every node may become the primary and all have the same settings: the smallest share decides.
+Any node may become the primary and all have the same settings, so the smallest share decides.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.machine import Machine
 
 GIB = 1024
-# Left to each other node of a machine, and beside each PostgreSQL (gateway, log, agent), in MiB.
+# This many MiB are left to each other node, and to each PostgreSQL's gateway, log and agent.
 BESIDE_MB = {"etcd": 256, "pg": 256, "haproxy": 128, "pgbouncer": 128, "backup": 512, "watch": 512}
-# The bounds of the variables (settings.py).
+# These repeat the bounds of the variables in `Settings`.
 LEAST_MB, MOST_MB, MOST_POOL, MOST_CONNECTIONS = GIB, 4096 * GIB, 1000, 5000
-# What is in force when PG_SETTINGS says nothing: PostgreSQL's defaults, and the cluster's.
+# These values apply when PG_SETTINGS omits them: PostgreSQL's defaults, or the cluster's.
 DEFAULTS = {
     "effective_cache_size": "4GB",
     "work_mem": "4MB",
@@ -55,7 +55,7 @@ WHY = {
 
 @dataclass(frozen=True)
 class Size:
-    """What a machine has in all, or what one PostgreSQL gets of it."""
+    """The resources of a whole machine, or one PostgreSQL's share of them."""
 
     memory_mb: int
     processors: int
@@ -64,7 +64,7 @@ class Size:
 
 @dataclass(frozen=True)
 class Advice:
-    """A variable (in capitals) or a setting of PG_SETTINGS; ``why`` is in French."""
+    """A proposal for a variable (in capitals) or a PostgreSQL setting; ``why`` is in French."""
 
     name: str
     current: str
@@ -87,85 +87,87 @@ def share(topology: Topology, sizes: Mapping[Machine, Size]) -> Size:
 
 
 def propose(topology: Topology, size: Size) -> Settings:
-    """Return the settings that suit such a share; the operator's other ones stay."""
-    s = _with(_pools(topology, size.processors), _workers(topology.settings, size.processors))
+    """Return the settings tuned for this share; the operator's other settings are kept."""
+    s = _with_pg_settings(
+        _pools(topology, size.processors), _workers(topology.settings, size.processors)
+    )
     s = _memory(s, size.memory_mb)
-    s = _with(s, _operations(s, len(topology.pgbouncer)))
-    return _with(s, _wal(size.disk_mb))
+    s = _with_pg_settings(s, _query_memory(s, len(topology.pgbouncer)))
+    return _with_pg_settings(s, _wal(size.disk_mb))
 
 
-def _between(least: int, wanted: int, most: int) -> int:
+def _clamp(least: int, wanted: int, most: int) -> int:
     return max(least, min(wanted, most))
 
 
-def _spelt(mebibytes: int) -> str:
-    """Return a size, in whole GB from 4 on."""
+def _format_size(mebibytes: int) -> str:
+    """Format a size for PostgreSQL, in whole GB from 4 GB on."""
     whole = mebibytes >= 4 * GIB or not mebibytes % GIB
     return f"{mebibytes // GIB}GB" if whole else f"{mebibytes}MB"
 
 
-def _with(s: Settings, values: Mapping[str, object]) -> Settings:
-    """Return the settings with these in PG_SETTINGS; a default is not written for nothing."""
+def _with_pg_settings(s: Settings, values: Mapping[str, object]) -> Settings:
+    """Add these values to PG_SETTINGS, except new ones that equal the default."""
     chosen = dict(s.pg_settings)
     new = {n: str(v) for n, v in values.items() if n in chosen or str(v) != DEFAULTS[n]}
     return dataclasses.replace(s, pg_settings=tuple((chosen | new).items()))
 
 
 def _pools(topology: Topology, processors: int) -> Settings:
-    """Applications may rely on their direct connections: none is taken from them."""
+    """Size the pools, without taking away direct connections that applications may rely on."""
     s, poolers = topology.settings, len(topology.pgbouncer)
     wanted = s.pgbouncer_sessions + max(4 * processors, 10)
-    room = (MOST_CONNECTIONS - s.pg_max_connections) // poolers
-    pool = min(wanted, MOST_POOL, s.pgbouncer_pool_size + room)
+    headroom = (MOST_CONNECTIONS - s.pg_max_connections) // poolers
+    pool = min(wanted, MOST_POOL, s.pgbouncer_pool_size + headroom)
     connections = s.pg_max_connections + poolers * max(pool - s.pgbouncer_pool_size, 0)
     return dataclasses.replace(s, pgbouncer_pool_size=pool, pg_max_connections=connections)
 
 
 def _workers(s: Settings, processors: int) -> dict[str, int]:
-    """Extensions and subscriptions may need the worker processes that there are: never fewer."""
-    parallel, each = min(processors, 1024), _between(1, processors // 2, 4)  # PostgreSQL's bound
+    """Size the workers; max_worker_processes never drops: extensions and subscriptions use it."""
+    parallel, each = min(processors, 1024), _clamp(1, processors // 2, 4)  # PostgreSQL's bound
     return {
         "max_worker_processes": max(tuning.count(s, "max_worker_processes"), parallel + 4),
         "max_parallel_workers": parallel,
         "max_parallel_workers_per_gather": each,
         "max_parallel_maintenance_workers": each,
-        "autovacuum_max_workers": _between(3, processors // 4, 8),
+        "autovacuum_max_workers": _clamp(3, processors // 4, 8),
     }
 
 
 def _memory(s: Settings, share_mb: int) -> Settings:
-    """On too small a machine, the least that the sessions need: it is a bound, not a booking."""
+    """Size the memory limit; it reserves nothing, so it may exceed a machine that is too small."""
     sessions = rules.memory_needed(s) - s.pg_shared_buffers_mb
-    memory = _between(LEAST_MB, share_mb // 256 * 256, MOST_MB)
-    buffers = _between(128, memory - sessions, memory // 4)
+    memory = _clamp(LEAST_MB, share_mb // 256 * 256, MOST_MB)
+    buffers = _clamp(128, memory - sessions, memory // 4)
     memory = max(memory, sessions + buffers)
     return dataclasses.replace(s, pg_memory_mb=memory, pg_shared_buffers_mb=buffers)
 
 
-def _operations(s: Settings, poolers: int) -> dict[str, str]:
-    """A parallel hash join takes twice work_mem for each of its processes, in /dev/shm."""
+def _query_memory(s: Settings, poolers: int) -> dict[str, str]:
+    """Size query memory; a parallel hash join takes twice work_mem per process in /dev/shm."""
     sessions = int(s.pg_memory_mb * tuning.PROMISED) - s.pg_shared_buffers_mb
     joined = s.pg_shm_mb // (2 * (tuning.count(s, "max_parallel_workers_per_gather", 2) + 1))
     each = sessions // (4 * poolers * s.pgbouncer_pool_size)
     return {
-        "effective_cache_size": _spelt(s.pg_memory_mb * 3 // 4),
-        "work_mem": _spelt(_between(4, each, min(joined, 256))),
-        "maintenance_work_mem": _spelt(_between(64, s.pg_memory_mb // 16, 2 * GIB)),
+        "effective_cache_size": _format_size(s.pg_memory_mb * 3 // 4),
+        "work_mem": _format_size(_clamp(4, each, min(joined, 256))),
+        "maintenance_work_mem": _format_size(_clamp(64, s.pg_memory_mb // 16, 2 * GIB)),
     }
 
 
 def _wal(disk_mb: int) -> dict[str, str]:
-    """Recovery after a crash replays up to max_wal_size: 16 GB at most."""
-    most = _between(1, disk_mb // 20 // GIB, 16) * GIB
+    """Size the WAL; crash recovery replays up to max_wal_size, so it is capped at 16 GB."""
+    most = _clamp(1, disk_mb // 20 // GIB, 16) * GIB
     return {
-        "max_wal_size": _spelt(most),
-        "min_wal_size": _spelt(most // 4),
-        "max_slot_wal_keep_size": _spelt(_between(2, disk_mb // 10 // GIB, 256) * GIB),
+        "max_wal_size": _format_size(most),
+        "min_wal_size": _format_size(most // 4),
+        "max_slot_wal_keep_size": _format_size(_clamp(2, disk_mb // 10 // GIB, 256) * GIB),
     }
 
 
 def compared(current: Settings, proposed: Settings) -> Iterator[Advice]:
-    """Yield all that is judged, whether it changes or not."""
+    """Yield the current and proposed value of every tuned setting, changed or not."""
 
     def value(s: Settings, name: str) -> str:
         if name.isupper():

@@ -1,0 +1,1 @@
+"""Rules that check ``machines.yml`` and ``databases.yml`` as a whole, and against ``.env``."""

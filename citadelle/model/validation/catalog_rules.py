@@ -1,4 +1,4 @@
-"""What databases and roles must be together, and beside ``.env``; French lines, each located."""
+"""Cross-check databases and roles with each other and with ``.env``; errors are in French."""
 
 from __future__ import annotations
 
@@ -12,39 +12,39 @@ from citadelle.model.settings import KINDS, Settings, tuning
 from citadelle.model.topology import PG_RESERVED, Topology
 
 SYSTEM_DATABASES = ("postgres", "template0", "template1", "pgbouncer")
-# What PostgreSQL refuses as a role's name, even quoted; the console's user.
+# PostgreSQL refuses the first two as role names, even quoted; the third is the console's user.
 SYSTEM_ROLES = ("public", "none", "pgbouncer")
-# The end of the name of Debian's package, for well-known extensions that the image lacks.
+# This gives the suffix of the Debian package of well-known extensions that the image lacks.
 PACKAGES = {"pg_cron": "cron", "pg_partman": "partman", "timescaledb": "timescaledb"}
 PACKAGES |= dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), "postgis-3")
-# Left to direct clients when every database has the least that its pool is promised.
+# This many connections must remain for direct clients when every pool has its guaranteed size.
 DIRECT = 20
 
 
 def refused(topology: Topology) -> Iterator[str]:
-    """Yield every contradiction."""
+    """Yield every error, with its line in ``databases.yml`` where it has one."""
     s = topology.settings
     shown: dict[str, str] = {}
     for database in s.catalog.databases:
-        for problem in (*_named(database, shown), *_database(s, database)):
+        for problem in (*_name_clashes(database, shown), *_database(s, database)):
             yield refusal(database.line, problem)
-        yield from (*_slots(s, database), *_parts(s, database))
+        yield from (*_slots(s, database), *_extensions_and_servers(s, database))
     for role in s.catalog.roles:
         yield from (
             refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
         )
-    yield from _derived(s)
+    yield from _derived_name_clashes(s)
     yield from directory.refused(s)
     yield from _connections(topology)
 
 
-def _ours(name: str) -> bool:
+def _is_reserved(name: str) -> bool:
     return name.startswith("citadelle_") and name not in WORKLOAD_DATABASES
 
 
-def _named(database: Database, shown: dict[str, str]) -> Iterator[str]:
+def _name_clashes(database: Database, shown: dict[str, str]) -> Iterator[str]:
     name = database.name
-    if database.line and (name in SYSTEM_DATABASES or _ours(name)):
+    if database.line and (name in SYSTEM_DATABASES or _is_reserved(name)):
         yield f"« {name} » est réservé à PostgreSQL, à PgBouncer ou au cluster"
     for entry in (quoting.entry(name, suffix) for suffix in quoting.ENTRIES):
         if (other := shown.setdefault(entry, name)) != name:
@@ -62,13 +62,13 @@ def _database(s: Settings, database: Database) -> Iterator[str]:
         yield "« locale » (ICU) ou « lc_collate » (libc), pas les deux"
     roles = (r.name for r in s.catalog.roles if database.name in dict(r.databases))
     if database.encoding not in ("", "UTF8") and not "".join((database.name, *roles)).isascii():
-        # Their names are shared by all databases, in no encoding (PostgreSQL manual, 23.3.3).
+        # All databases share these names, which have no encoding (PostgreSQL manual, 23.3.3).
         yield f"en {database.encoding}, ni la base ni ses rôles n'ont d'accent dans leur nom"
     if (cron := s.catalog.having("pg_cron")) and database in cron[1:]:
         yield f"pg_cron ne sert qu'une base du cluster, et « {cron[0].name} » l'a déjà"
 
 
-def _parts(s: Settings, database: Database) -> Iterator[str]:
+def _extensions_and_servers(s: Settings, database: Database) -> Iterator[str]:
     for extension in database.extensions:
         package = PACKAGES.get(extension.name)
         if package and not any(one.startswith(package) for one in s.pg_extensions):
@@ -99,7 +99,7 @@ def _slots(s: Settings, database: Database) -> Iterator[str]:
 def _role(s: Settings, role: Role) -> Iterator[str]:
     internal = {getattr(s, name.lower()) for name, kind in KINDS.items() if kind == "user"}
     name = role.name
-    if role.line and (name in (*SYSTEM_ROLES, *internal - {s.app_user}) or _ours(name)):
+    if role.line and (name in (*SYSTEM_ROLES, *internal - {s.app_user}) or _is_reserved(name)):
         yield f"le rôle « {name} » est réservé à PostgreSQL ou au cluster : prenez un autre nom"
     elif name.startswith("pg_"):
         yield f"« {name} » : PostgreSQL garde les rôles en pg_ ; donnez plutôt un profil"
@@ -127,8 +127,8 @@ def _memberships(s: Settings, role: Role) -> Iterator[str]:
         yield f"« {name} » est son propre membre"
 
 
-def _derived(s: Settings) -> Iterator[str]:
-    """Yield the roles that bear the name of one that comes with a database."""
+def _derived_name_clashes(s: Settings) -> Iterator[str]:
+    """Yield an error for each role named like a database's group role or extra account."""
     catalog = s.catalog
     taken = {one.holder(p) for one in catalog.databases for p in SHARED}
     taken |= {name for role in catalog.roles for name in {*catalog.accounts(role)} - {role.name}}

@@ -1,4 +1,4 @@
-"""What the nodes are together: what contradicts itself is refused, what is unwise is told.
+"""Validate the inventory, on one machine or several: refuse contradictions and warn of risks.
 
 The first datacentre of ``machines.yml`` is the preferred one; the others are remote.
 """
@@ -14,18 +14,18 @@ from citadelle.model.topology.endpoints import PUBLISHED
 from citadelle.model.topology.inventory import KINDS, TITLES, Node, refusal
 from citadelle.model.validation import machine_rules
 
-# etcd needs a majority: an even number costs a machine and survives no loss more. More than five
-# members, or nine PostgreSQL, were never tried; each has ten addresses (networks.FIRST_HOST).
+# etcd needs a majority, so an even number costs a machine and tolerates no more failures. More than
+# five members or nine PostgreSQL nodes are untested; each kind has ten addresses (FIRST_HOST).
 ALLOWED = {"etcd": (1, 3, 5), "pg": range(2, 10), "haproxy": range(1, 9), "pgbouncer": range(1, 9)}
 ALLOWED |= {"backup": range(2), "watch": range(2)}
-# Direct connections without which 5000 serves nobody: a migration, a backup by four jobs, a LISTEN.
+# Port 5000 needs this many direct connections: a migration, a dump with four jobs, a LISTEN.
 DIRECT_MINIMUM = 10
-# With fewer members of etcd, more datacentres leave one without any.
+# This many datacentres are always allowed; beyond it, each needs an etcd member.
 FEW_DATACENTERS = 3
 
 
 def refused(topology: Topology) -> Iterator[str]:
-    """Yield, in French, each contradiction, with its line and its reason."""
+    """Yield, in French, each error with its line and its reason."""
     if problems := [p for rule in COUNTED for p in rule(topology)]:
         yield from problems
         return
@@ -37,7 +37,7 @@ def refused(topology: Topology) -> Iterator[str]:
 
 
 def warned(topology: Topology) -> Iterator[str]:
-    """Yield, in French, what is possible but has a price that the operator must know."""
+    """Yield, in French, the allowed choices that have a cost the operator must know."""
     for rule in WARNED:
         yield from rule(topology)
 
@@ -47,20 +47,24 @@ def _at(topology: Topology, kind: str, site: str) -> list[Node]:
     return [node for node in topology.inventory.of(kind) if node.datacenter == site]
 
 
-def _here(topology: Topology) -> list[Node]:
-    """Return PostgreSQL in the preferred datacentre."""
+def _preferred_pg(topology: Topology) -> list[Node]:
+    """Return the PostgreSQL nodes of the preferred datacentre."""
     return _at(topology, "pg", topology.preferred_datacenter)
 
 
-def _away(topology: Topology) -> list[Node]:
-    """Return PostgreSQL in the other datacentres."""
+def _remote_pg(topology: Topology) -> list[Node]:
+    """Return the PostgreSQL nodes of the other datacentres."""
     return [node for node in topology.inventory.of("pg") if topology.is_remote(node.name)]
 
 
-def _takers(topology: Topology) -> list[Node]:
-    """Return who may ever be promoted without a human: synchronous, and not of rank 0."""
+def _failover_candidates(topology: Topology) -> list[Node]:
+    """Return the automatic failover candidates: possibly synchronous, with a priority above 0."""
     asynchronous = topology.settings.remote_replication == "asynchrone"
-    eligible = _here(topology) if asynchronous else [*_here(topology), *_away(topology)]
+    eligible = (
+        _preferred_pg(topology)
+        if asynchronous
+        else [*_preferred_pg(topology), *_remote_pg(topology)]
+    )
     return [node for node in eligible if node.priority]
 
 
@@ -82,7 +86,7 @@ def _numbers_are_allowed(topology: Topology) -> Iterator[str]:
 
 
 def _ports_suffice(topology: Topology) -> Iterator[str]:
-    """The k-th load balancer of a machine takes the k-th port of each list, a PgBouncer too."""
+    """Each node of a kind on one machine needs its own port in each list of published ports."""
     for variable, kind in PUBLISHED.values():
         ports = getattr(topology.settings, variable)
         for machine in topology.inventory.machines:
@@ -121,17 +125,19 @@ def _quorum_is_not_remote(topology: Topology) -> Iterator[str]:
             )
 
 
-def _lonely(topology: Topology) -> bool:
-    return len(_here(topology)) == 1 and topology.settings.remote_replication == "asynchrone"
+def _no_synchronous_standby(topology: Topology) -> bool:
+    return (
+        len(_preferred_pg(topology)) == 1 and topology.settings.remote_replication == "asynchrone"
+    )
 
 
 def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
     """Without a second node there, no synchronous standby exists unless the remote may be one."""
     site, line = topology.preferred_datacenter, topology.inventory.of("pg")[0].line
-    if not _here(topology):
+    if not _preferred_pg(topology):
         text = f"aucun PostgreSQL dans {site}, le centre préféré, où vit le primaire"
         yield refusal(line, text)
-    elif _lonely(topology):
+    elif _no_synchronous_standby(topology):
         yield refusal(
             line,
             f"un seul PostgreSQL dans {site} : placez-y un second ou REMOTE_REPLICATION=synchrone "
@@ -140,9 +146,9 @@ def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
 
 
 def _priorities_follow_the_synchronous_set(topology: Topology) -> Iterator[str]:
-    """Only a synchronous standby is ever promoted: ranks that hope for another one mislead."""
-    here, everyone = _here(topology), topology.inventory.of("pg")
-    takers, replication = _takers(topology), topology.settings.remote_replication
+    """Only a synchronous standby is promoted, so priorities that favour another one mislead."""
+    here, everyone = _preferred_pg(topology), topology.inventory.of("pg")
+    candidates, replication = _failover_candidates(topology), topology.settings.remote_replication
     line = everyone[-1].line
     if not any(node.priority for node in everyone):
         yield refusal(line, f"priority de {_names(everyone)} : 0, personne ne serait jamais promu")
@@ -152,21 +158,21 @@ def _priorities_follow_the_synchronous_set(topology: Topology) -> Iterator[str]:
             f"aucun nœud de {topology.preferred_datacenter} n'est promouvable (priority: 0) : le "
             "primaire finirait dans un autre centre, sans retour",
         )
-    elif len(takers) == 1 and not _lonely(topology):
+    elif len(candidates) == 1 and not _no_synchronous_standby(topology):
         yield refusal(
             line,
-            f"seul {takers[0].name} est promouvable parmi les nœuds synchrones : personne ne "
+            f"seul {candidates[0].name} est promouvable parmi les nœuds synchrones : personne ne "
             f"prendrait sa suite (priority: 0, REMOTE_REPLICATION={replication})",
         )
     yield from _remote_ranks_below(topology)
 
 
 def _remote_ranks_below(topology: Topology) -> Iterator[str]:
-    ranked = [node for node in _here(topology) if node.priority]
+    ranked = [node for node in _preferred_pg(topology) if node.priority]
     if not ranked:
         return
     lowest = min(ranked, key=lambda node: node.priority)
-    for node in _away(topology):
+    for node in _remote_pg(topology):
         if node.priority >= lowest.priority:
             yield refusal(
                 node.line,
@@ -176,8 +182,8 @@ def _remote_ranks_below(topology: Topology) -> Iterator[str]:
             )
 
 
-def _clients_leave_room(topology: Topology) -> Iterator[str]:
-    """One address never fills an entrance: others still enter."""
+def _direct_connections_suffice(topology: Topology) -> Iterator[str]:
+    """Direct connections must suffice, and one client address must not take them all."""
     s, direct = topology.settings, topology.direct_connections
     if direct < DIRECT_MINIMUM:
         yield (
@@ -193,8 +199,8 @@ def _clients_leave_room(topology: Topology) -> Iterator[str]:
         )
 
 
-def _disks_are_apart(topology: Topology) -> Iterator[str]:
-    """A disk that is mounted within another would be « other data » there."""
+def _disks_are_not_nested(topology: Topology) -> Iterator[str]:
+    """Refuse a disk mounted inside another, where it would be taken for unrelated data."""
     disks = [(node, path) for node in topology.inventory.nodes for _, path in node.disks]
     for node, path in disks:
         for outer in sorted({path for other, path in disks if other.machine == node.machine}):
@@ -218,7 +224,7 @@ def _quorum_survives_elsewhere(topology: Topology) -> Iterator[str]:
 
 
 def _takeover_needs_one_witness(topology: Topology) -> Iterator[str]:
-    """`invoke dr.promote` makes a quorum of the one member that is left."""
+    """`invoke dr.promote` can only rebuild the quorum from a single surviving etcd member."""
     preferred = topology.preferred_datacenter
     away = [node for node in topology.inventory.of("etcd") if node.datacenter != preferred]
     if 1 < len(away) < _majority(topology):
@@ -245,15 +251,15 @@ def _third_site_decides(topology: Topology) -> Iterator[str]:
 
 
 def _preferred_datacenter_alone_takes_over(topology: Topology) -> Iterator[str]:
-    eligible = [node for node in _here(topology) if node.priority]
-    if len(eligible) == 1 and len(_takers(topology)) > 1:
+    eligible = [node for node in _preferred_pg(topology) if node.priority]
+    if len(eligible) == 1 and len(_failover_candidates(topology)) > 1:
         yield (
             f"{eligible[0].name} est seul promouvable dans {topology.preferred_datacenter} : à sa "
             "première panne, le primaire passe dans un autre centre"
         )
 
 
-def _entrances_are_near(topology: Topology) -> Iterator[str]:
+def _endpoints_are_in_each_site(topology: Topology) -> Iterator[str]:
     sites = topology.inventory.datacenters
     for kind in ("haproxy", "pgbouncer"):
         for site in sites:
@@ -268,22 +274,22 @@ def _entrances_are_near(topology: Topology) -> Iterator[str]:
 
 
 def _synchronous_link_costs(topology: Topology) -> Iterator[str]:
-    if _away(topology) and topology.settings.remote_replication == "synchrone":
+    if _remote_pg(topology) and topology.settings.remote_replication == "synchrone":
         yield (
             "REMOTE_REPLICATION=synchrone : chaque commit attend le lien entre les centres, et une "
             "dizaine de secondes quand il se rompt"
         )
 
 
-# The others need these to hold.
+# These rules run first, because the others assume that they pass.
 COUNTED = (_numbers_are_allowed, _ports_suffice)
 REFUSED = (
     _sites_are_used,
     _quorum_is_not_remote,
     _preferred_datacenter_has_a_pair,
     _priorities_follow_the_synchronous_set,
-    _clients_leave_room,
-    _disks_are_apart,
+    _direct_connections_suffice,
+    _disks_are_not_nested,
 )
 WARNED = (
     _single_points,
@@ -291,7 +297,7 @@ WARNED = (
     _takeover_needs_one_witness,
     _third_site_decides,
     _preferred_datacenter_alone_takes_over,
-    _entrances_are_near,
+    _endpoints_are_in_each_site,
     _synchronous_link_costs,
     lambda topology: tuning.oversized(topology.settings),
 )

@@ -1,4 +1,4 @@
-"""What several machines must be together: apart, and each entered by its own address and ports."""
+"""Validate a multi-machine inventory: distinct machines, addresses and ports."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from citadelle.model.topology.inventory import KINDS, TITLES, kind_of, refusal
 
 
 def refused(topology: Topology) -> Iterator[str]:
-    """Yield, in French, each contradiction, with its line and its reason."""
-    yield from _machines_are_apart(topology)
+    """Yield the errors that only an inventory of several machines can have."""
+    yield from _machines_are_distinct(topology)
     yield from _ports_are_distinct(topology)
 
 
 def virtual_address(topology: Topology) -> Iterator[str]:
-    """Yield why no two machines could pass VIRTUAL_ADDRESS to each other."""
+    """Yield the reasons why VIRTUAL_ADDRESS could not fail over between two machines."""
     if (wanted := topology.settings.virtual_address) is None:
         return
     start = f".env : VIRTUAL_ADDRESS = {wanted}"
@@ -38,23 +38,23 @@ def virtual_address(topology: Topology) -> Iterator[str]:
         )
 
 
-def _machines_are_apart(topology: Topology) -> Iterator[str]:
-    """What is on one machine dies together; each needs its own address to be reached."""
-    places = topology.inventory
+def _machines_are_distinct(topology: Topology) -> Iterator[str]:
+    """Each machine needs its own SSH destination and address, and at most one node of a kind."""
+    inventory = topology.inventory
     seen: dict[str, str] = {}
-    ways: dict[str, str] = {}
-    for machine in places.machines:
-        if first := ways.get(machine.ssh):
+    by_ssh: dict[str, str] = {}
+    for machine in inventory.machines:
+        if first := by_ssh.get(machine.ssh):
             same = f"même « ssh » que {first}" if machine.ssh else f"sans « ssh », comme {first}"
             yield refusal(machine.line, f"{machine.name} : {same}, ce serait la même machine")
-        ways[machine.ssh] = machine.name
+        by_ssh[machine.ssh] = machine.name
         if not machine.address:
             yield refusal(machine.line, f"{machine.name} : address manque, les autres l'emploient")
         elif first := seen.get(machine.address):
             yield refusal(machine.line, f"{machine.name} a l'adresse de {first}")
         seen[machine.address] = machine.name
         for kind in KINDS:
-            both = [node for node in places.of(kind) if node.machine == machine.name]
+            both = [node for node in inventory.of(kind) if node.machine == machine.name]
             if len(both) > 1:
                 names = ", ".join(node.name for node in both)
                 text = f"{names} sur {machine.name} mourraient ensemble : un {TITLES[kind]}"
@@ -62,7 +62,7 @@ def _machines_are_apart(topology: Topology) -> Iterator[str]:
 
 
 def _ports_are_distinct(topology: Topology) -> Iterator[str]:
-    """A machine has one address, on which all its nodes are entered."""
+    """All the nodes of a machine are published on its one address, so their ports must differ."""
     for machine in topology.inventory.machines:
         own = (node.name for node in topology.inventory.nodes if node.machine == machine.name)
         seen: dict[int, str] = {}

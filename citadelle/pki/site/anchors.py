@@ -1,12 +1,12 @@
-"""What components trust so as to verify the site's certificates of this cluster, and no others.
+"""Build trust anchors that accept this cluster's site-signed certificates, and no others.
 
-PostgreSQL shows one certificate to applications, poolers and replicas alike. With the site's root,
-these would take any machine of the site that is called `pg1` or `haproxy`. They get instead:
+PostgreSQL presents one certificate to applications, poolers and replicas alike. If components
+trusted the site's root, they would accept any host of the site named `pg1` or `haproxy`. They get:
 
-- for an intermediate, nothing, or its key signed by itself if the site changed its name;
-- for the leaves of plane `server`, their signer's key, cross-certified for their subjects and names
-  alone (RFC 5280, 4.2.1.10): libpq cannot be told to trust a leaf;
-- for the leaves of plane `admin`, these very leaves: Prometheus can, and ignores subjects.
+- for an intermediate, nothing, or a self-signed copy of it if the site changed its name;
+- for the leaves of plane `server`, their issuer's key, cross-certified for their subjects and names
+  only (RFC 5280, 4.2.1.10), because libpq cannot be told to trust a leaf;
+- for the leaves of plane `admin`, those leaves: Prometheus can trust one, and ignores subjects.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from citadelle.pki.policy import Pair
 from citadelle.pki.site.folder import Folder
 from citadelle.pki.store import AUTHORITY, NEXT
 
-# « No well-defined expiration date » (RFC 5280, 4.1.2.5): the leaves have theirs.
+# This means « no well-defined expiration date » (RFC 5280, 4.1.2.5); the leaves still expire.
 NO_END = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 Known = Sequence[x509.Certificate]
 
 
 def needed(folder: Folder, signed: Mapping[str, Chain], known: Known) -> list[x509.Certificate]:
-    """Return the anchors of these chains: known ones where they will do, else new ones."""
+    """Return the anchors that these chains need, reusing known ones where they suffice."""
     found: list[x509.Certificate] = []
     by_signer: dict[tuple[x509.Name, str], list[Chain]] = {}
     for name, chain in signed.items():
@@ -41,51 +41,61 @@ def needed(folder: Folder, signed: Mapping[str, Chain], known: Known) -> list[x5
         elif folder.plane == "admin":
             found.append(chain[0])
         else:
-            by_signer.setdefault(_who(chain[1]), []).append(chain)
+            by_signer.setdefault(_subject_and_key(chain[1]), []).append(chain)
     for group in by_signer.values():
         found += _constrained(group[0][1], [chain[0] for chain in group], known)
     return found
 
 
 def extended(known: Known, new: Known) -> list[x509.Certificate]:
-    """Return both, but for what a new one replaces: OpenSSL tries one anchor for each signer."""
-    wider = {_who(one) for one in new if extension(one, x509.NameConstraints)}
-    gone = [one for one in known if one not in new and _who(one) in wider]
+    """Merge the anchors, dropping those that a new one replaces: OpenSSL tries one per issuer."""
+    wider = {_subject_and_key(one) for one in new if extension(one, x509.NameConstraints)}
+    gone = [one for one in known if one not in new and _subject_and_key(one) in wider]
     gone += [root for root in known if any(policy.is_issued_by(one, root) for one in gone)]
     kept = [one for one in known if one not in gone]
     return list(dict.fromkeys((*kept, *new)))
 
 
-def _who(certificate: x509.Certificate) -> tuple[x509.Name, str]:
+def _subject_and_key(certificate: x509.Certificate) -> tuple[x509.Name, str]:
     return certificate.subject, chains.key_digest(certificate.public_key())
 
 
 def _renamed(own: Pair | None, signed: x509.Certificate, known: Known) -> list[x509.Certificate]:
-    def looks(one: x509.Certificate) -> tuple[object, ...]:
+    def identity(one: x509.Certificate) -> tuple[object, ...]:
         # Go compares names byte for byte.
-        return one.subject.public_bytes(), _who(one), extension(one, x509.SubjectKeyIdentifier)
+        return (
+            one.subject.public_bytes(),
+            _subject_and_key(one),
+            extension(one, x509.SubjectKeyIdentifier),
+        )
 
-    if own is None or looks(own.certificate) == looks(signed):
+    if own is None or identity(own.certificate) == identity(signed):
         return []
-    twin = _like(signed, 0).issuer_name(signed.subject).serial_number(x509.random_serial_number())
-    found = next((one for one in known if looks(one) == looks(signed)), None)
+    twin = (
+        _authority_like(signed, 0)
+        .issuer_name(signed.subject)
+        .serial_number(x509.random_serial_number())
+    )
+    found = next((one for one in known if identity(one) == identity(signed)), None)
     return [found or twin.sign(own.key, hashes.SHA256())]
 
 
 def _constrained(signer: x509.Certificate, leaves: Known, known: Known) -> list[x509.Certificate]:
-    """Return a root whose key is thrown away, and the one certificate that it signs."""
+    """Return a throwaway root, and its name-constrained cross-certificate for ``signer``."""
     names = [name for leaf in leaves for name in _subtrees(leaf)]
     for one in known:
-        if _who(one) == _who(signer) and (limits := extension(one, x509.NameConstraints)):
+        if _subject_and_key(one) == _subject_and_key(signer) and (
+            limits := extension(one, x509.NameConstraints)
+        ):
             permitted = [*(limits.permitted_subtrees or ())]
             if {*names} <= {*permitted}:
                 return [*(root for root in known if policy.is_issued_by(one, root)), one]
-            names = permitted + names  # servers show the former leaves until they reload
+            names = permitted + names  # servers present the old leaves until they reload
     key, number = ec.generate_private_key(policy.CURVE()), x509.random_serial_number()
     title = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Citadelle site {number:x}")])
     identifiers = (extension(leaf, x509.AuthorityKeyIdentifier) for leaf in leaves)
     if any(one and one.authority_cert_serial_number for one in identifiers):
-        # Such a leaf tells its signer by that one's own issuer and serial (RFC 5280, 4.2.1.1).
+        # Such a leaf identifies its issuer by that CA's own issuer and serial (RFC 5280, 4.2.1.1).
         title, number = signer.issuer, signer.serial_number
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     root = (
@@ -97,13 +107,13 @@ def _constrained(signer: x509.Certificate, leaves: Known, known: Known) -> list[
     )
     by = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
     cross = (
-        _like(signer, 0)
+        _authority_like(signer, 0)
         .issuer_name(title)
         .serial_number(number)
         .add_extension(by, critical=False)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        # OpenSSL applies it all the same. Go would refuse a critical one, for it cannot check
-        # subjects; here it is only the exporters', which reach their own pod's loopback.
+        # OpenSSL enforces it even when not critical. Go cannot check subjects and would refuse a
+        # critical one; here, only exporters use Go, and they connect to their own pod's loopback.
         .add_extension(x509.NameConstraints([*dict.fromkeys(names)], None), critical=False)
     )
     return [one.sign(key, hashes.SHA256()) for one in (root, cross)]
@@ -118,8 +128,8 @@ def _subtrees(leaf: x509.Certificate) -> Iterator[x509.GeneralName]:
             yield x509.IPAddress(ip_network(name.value))
 
 
-def _like(model: x509.Certificate, depth: int) -> x509.CertificateBuilder:
-    """Begin an authority that verifies what the model's key signed."""
+def _authority_like(model: x509.Certificate, depth: int) -> x509.CertificateBuilder:
+    """Start a CA certificate with the subject, key and key identifier of ``model``."""
     builder = _authority(model.subject, depth).public_key(model.public_key())
     identifier = extension(model, x509.SubjectKeyIdentifier)
     return builder.add_extension(identifier, critical=False) if identifier else builder

@@ -1,6 +1,6 @@
-"""What lies in ``build/pki/site-<plane>/``, and what each entrance shows because of it.
+"""Read and write ``build/pki/site-<plane>/``, and find the chain that each endpoint presents.
 
-Each state is one file of certificates, replaced at once; the keys that go with them never move.
+Each state is one file of certificates, replaced atomically; their keys stay in separate files.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from citadelle.pki.chains import Chain
 from citadelle.pki.store import AUTHORITY, NEXT
 
 PLANES = ("server", "admin")
-# What was imported, and what is delivered: the same once everybody inside can verify it.
+# WANTED was imported and SERVED is delivered; they are equal once all components can verify it.
 WANTED, SERVED = "wanted", "served"
-# What components trust besides the plane's authority, and what all were last seen to run with.
+# Components trust ANCHORS besides the plane's CA; all were last seen to run with HELD.
 ANCHORS, HELD = "anchors", "held"
-# Derived from the others: the intermediate's leaves; what the operator's tools trust; what clients
-# are given.
+# These are derived from the others: the leaves issued under the intermediate, the CAs that the
+# operator's tools trust, and the CAs given to clients.
 ISSUED, TRUST, CLIENTS = "issued", "trust", "clients"
-# In the name of a key whose certificate has not come back yet.
+# This is in the file name of a key whose certificate the site has not returned yet.
 REQUESTED = "request"
 
 
 @dataclass(frozen=True)
 class Shown:
-    """An entrance's chain, root included, and its key."""
+    """The chain that an endpoint presents, root included, and the path of its key."""
 
     chain: Chain
     key: Path
@@ -44,18 +44,18 @@ class Shown:
 
 @dataclass(frozen=True)
 class Folder:
-    """One plane's; absent as long as the site was asked for nothing."""
+    """A plane's directory of site certificates; it is absent until the site's CA is used."""
 
     home: Home
     plane: str
 
     @property
     def path(self) -> Path:
-        """Where it is."""
+        """The directory's path."""
         return self.home.pki / f"site-{self.plane}"
 
     def file(self, state: str) -> Path:
-        """Return where a state is written."""
+        """Return the file that holds a state."""
         return self.path / f"{state}.crt"
 
     def read(self, state: str) -> list[x509.Certificate]:
@@ -68,7 +68,7 @@ class Folder:
             raise CitadelleError(f"{self.file(state)} illisible : remettez-le du coffre.") from None
 
     def write(self, state: str, content: Iterable[x509.Certificate]) -> None:
-        """Replace a state, unless it is that already."""
+        """Write a state's certificates if they changed; an empty state has no file."""
         path, data = self.file(state), chains.pem(dict.fromkeys(content))
         if not data:
             path.unlink(missing_ok=True)
@@ -77,24 +77,24 @@ class Folder:
             files.replace(path, data)
 
     def key(self, name: str, certificate: x509.Certificate | None = None) -> Path:
-        """Return where the key of an imported certificate lies, or that of an open request."""
+        """Return the path of an imported certificate's key, or else of a pending request's key."""
         which = chains.key_digest(certificate.public_key()) if certificate else REQUESTED
         return self.path / f"{name}.{which}.key"
 
     def owners(self) -> dict[str, str]:
-        """Return the name that each key here was made for, by the digest of its public half."""
+        """Return the certificate name that each of our keys is for, by public key digest."""
         found = {}
         for path in self.path.glob("*.key"):
             name, _, which = path.stem.rpartition(".")
             key = store.private_key(path) if which == REQUESTED else None
             found[chains.key_digest(key.public_key()) if key else which] = name
-        for name in (NEXT, AUTHORITY):  # during a handover, both are the one that issues
+        for name in (NEXT, AUTHORITY):  # during a handover, both have the issuing key
             if own := store.read(self.home, self.plane, name).certificate:
                 found[chains.key_digest(own.public_key())] = name
         return found
 
     def signed(self, pool: Sequence[x509.Certificate]) -> dict[str, Chain]:
-        """Return, by name, the chains of those that are for a key of ours; the first one counts."""
+        """Return, by name, the chain of the first certificate in the pool for each of our keys."""
         owners = self.owners() if pool else {}
         found: dict[str, Chain] = {}
         for one in pool:
@@ -104,7 +104,7 @@ class Folder:
         return found
 
     def shown(self, name: str, state: str = SERVED) -> Shown | None:
-        """Return what an entrance shows in a state; None for Citadelle's own certificate."""
+        """Return the chain that an endpoint presents in a state; None for Citadelle's own."""
         signed = self.signed(self.read(state))
         if name in signed:
             return Shown(signed[name], self.key(name, signed[name][0]))
@@ -117,14 +117,14 @@ class Folder:
 
 
 def folders(home: Home) -> list[Folder]:
-    """Return those that exist."""
+    """Return the site folders that exist."""
     return [one for plane in PLANES if (one := Folder(home, plane)).path.is_dir()]
 
 
 def serial(own: x509.Certificate, issuer: Chain) -> int:
-    """Return the serial of an own certificate's copy under an intermediate.
+    """Derive the serial of one of our certificates when reissued under an intermediate.
 
-    Another chain makes another leaf: a handshake then tells whether a server has reloaded it.
+    It depends on the chain, so a handshake shows whether a server has reloaded a new one.
     """
     return int.from_bytes(hashlib.sha256(chains.pem((own, *issuer))).digest()[:19], "big")
 
@@ -135,17 +135,17 @@ def is_entrance(spec: Certificate) -> bool:
 
 
 def entrances(topology: Topology, plane: str) -> list[Certificate]:
-    """Return those of a plane."""
+    """Return the specs of a plane's certificates that applications or browsers see."""
     return [spec for spec in certificates(topology) if spec.plane == plane and is_entrance(spec)]
 
 
 def shown(home: Home, spec: Certificate) -> Shown | None:
-    """Return what the site signed for a certificate of the inventory, if it is in service."""
+    """Return the site-signed chain that is in service for a spec, if there is one."""
     return Folder(home, spec.plane).shown(spec.name) if is_entrance(spec) else None
 
 
 def delivered(home: Home, spec: Certificate) -> tuple[bytes, Path]:
-    """Return the certificates that a container is given, without the root, and where its key is."""
+    """Return the PEM chain delivered to a container, without the root, and its key's path."""
     if found := shown(home, spec):
         return chains.pem(found.chain[:-1]), found.key
     own = home.pki / spec.plane
@@ -153,22 +153,22 @@ def delivered(home: Home, spec: Certificate) -> tuple[bytes, Path]:
 
 
 def trusted_by(home: Home, plane: str, role: Role) -> bytes:
-    """Return the authorities of a plane that a container is given."""
+    """Return the PEM bundle of a plane's CAs that is delivered to a role."""
     own = (home.pki / plane / f"{AUTHORITY}.crt").read_bytes()
-    # Of plane `admin`, the other roles verify clients: nothing of the site's may pass for one.
+    # In plane `admin`, other roles verify clients, and no site certificate may pass for one.
     verifies_servers = plane == "server" or (plane == "admin" and role is Role.WATCH)
     return own + chains.pem(Folder(home, plane).read(ANCHORS)) if verifies_servers else own
 
 
 def trust_file(home: Home, plane: str) -> Path:
-    """Return the authorities by which the operator's own tools verify a plane."""
+    """Return the CA file with which the operator's tools verify a plane."""
     folder = Folder(home, plane)
     anchored = folder.file(ANCHORS).exists()
     return folder.file(TRUST) if anchored else home.pki / plane / f"{AUTHORITY}.crt"
 
 
 def clients_file(home: Home, plane: str = "server") -> Path:
-    """Return the authorities to give to clients: Citadelle's, and the site's root if it signs."""
+    """Return the CA file for clients: Citadelle's CAs, and the site's root if it is used."""
     folder = Folder(home, plane)
     used = folder.file(WANTED).exists() or folder.file(SERVED).exists()
     return folder.file(CLIENTS) if used else home.pki / plane / f"{AUTHORITY}.crt"

@@ -1,4 +1,4 @@
-"""What the site's authority sent back: sorted, checked whole, and only then written."""
+"""Import the certificates that the site's CA returned; all are validated before any is written."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from citadelle.pki.site import anchors, judgment, requests, service
 from citadelle.pki.site.folder import ANCHORS, PLANES, WANTED, Folder, Shown, entrances
 from citadelle.pki.store import AUTHORITY, NEXT
 
-# What is read of a folder; requests and keys may lie there too.
+# Only these files of a folder are read; it may also hold requests and keys.
 SUFFIXES = (".crt", ".cer", ".pem", ".der", ".p7b", ".p7c")
 INTERMEDIATES = {AUTHORITY, NEXT}
 
@@ -32,12 +32,12 @@ def run(cluster: Cluster, paths: Sequence[Path]) -> dict[str, dict[str, Chain]]:
     """
     pki.require_own(cluster)
     given = list(dict.fromkeys(one for path in _files(paths) for one in _read(path)))
-    # Of two certificates of one key, the later; an earlier import may have the signers.
+    # For one key, the later expiry wins. An earlier import may supply the issuers.
     given.sort(key=lambda one: one.not_valid_after_utc, reverse=True)
     every = [Folder(cluster.home, plane) for plane in PLANES]
     pool = [*given, *(one for folder in every for one in folder.read(WANTED))]
     found = {one: _merged(cluster, one, given, pool) for one in every if one.signed(given)}
-    faults = [*_strangers(given, every)]
+    faults = [*_unrequested(given, every)]
     faults += [
         f"{folder.plane}/{fault}"
         for folder, signed in found.items()
@@ -82,7 +82,7 @@ def _merged(
     return {n: one for n, one in sorted((old | new).items()) if n in INTERMEDIATES | leaves}
 
 
-def _strangers(given: Sequence[x509.Certificate], every: Sequence[Folder]) -> Iterator[str]:
+def _unrequested(given: Sequence[x509.Certificate], every: Sequence[Folder]) -> Iterator[str]:
     ours = {digest for folder in every for digest in folder.owners()}
     for one in given:
         signs = chains.is_authority(one) or chains.is_root(one)
@@ -122,7 +122,7 @@ def _leaf(cluster: Cluster, spec: Certificate, leaf: x509.Certificate) -> Iterat
 def _handshakes(
     folder: Folder, signed: Mapping[str, Chain], specs: Sequence[Certificate]
 ) -> Iterator[str]:
-    """Try each entrance as it would serve."""
+    """Yield the errors of a trial handshake with each endpoint's new chain."""
     known = folder.read(ANCHORS)
     trusted = anchors.extended(known, anchors.needed(folder, signed, known))
     for spec in specs:

@@ -1,4 +1,4 @@
-"""What is wrong with what the site signed: asked at its import, and before each delivery."""
+"""Validate the certificates that the site's CA signed, at import and before each delivery."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from citadelle.pki.chains import Chain, extension
 from citadelle.pki.site.folder import ANCHORS, SERVED, WANTED, Folder, Shown, entrances, folders
 from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
 
-# 112 bits of security, below which Debian's OpenSSL refuses a chain; SHA-256 gives 32 bytes.
+# Debian's OpenSSL refuses a chain below 112 bits of security; a SHA-256 digest has 32 bytes.
 RSA_BITS, CURVE_BITS, DIGEST_BYTES = 2048, 256, 32
 RENEW = "« invoke certs.request », puis « invoke certs.import »"
-# How Python verifies from 3.13 on, as does the relay of cancel requests.
+# Python verifies with these flags from 3.13 on, and so does the relay of cancel requests.
 INSIDE = ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
 
 
 def of_chain(chain: Chain) -> Iterator[str]:
-    """Yield, in French, why a chain cannot serve whatever it is for, dates aside."""
+    """Yield, in French, why a chain is incomplete or too weak; dates are not checked."""
     if not chains.is_root(chain[-1]):
         yield (
             f"chaîne incomplète, il manque le certificat de « {chain[-1].issuer.rfc4514_string()} »"
@@ -55,7 +55,7 @@ def of_intermediate(certificate: x509.Certificate) -> Iterator[str]:
 
 
 def of_leaf(cluster: Cluster, spec: Certificate, leaf: x509.Certificate) -> Iterator[str]:
-    """Yield why a certificate is not this entrance's."""
+    """Yield why a certificate does not fit this endpoint's spec."""
     if chains.is_authority(leaf):
         yield "signé comme une autorité, et non comme un serveur"
     if ExtendedKeyUsageOID.SERVER_AUTH not in (extension(leaf, x509.ExtendedKeyUsage) or ()):
@@ -80,7 +80,7 @@ def of_handshake(folder: Folder, shown: Shown, anchors: Sequence[x509.Certificat
 
 
 def of_dates(chain: Chain, now: datetime, days: int = 0) -> Iterator[str]:
-    """Yield those of a chain that are not valid from now until so many days later."""
+    """Yield an error for each certificate that is not valid from now until ``days`` later."""
     for one in chain:
         name, start, end = policy.subject(one), one.not_valid_before_utc, one.not_valid_after_utc
         if now < start:
@@ -90,7 +90,7 @@ def of_dates(chain: Chain, now: datetime, days: int = 0) -> Iterator[str]:
 
 
 def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[Problem]:
-    """Return what is wrong with what was imported, or ends within so many days."""
+    """Return the imported certificates' problems, including an expiry within ``days``."""
     now = now or datetime.now(UTC)
     return [
         Problem(one.path.name, name, _named(one), f"{name} : {reason}", kind)
@@ -121,14 +121,14 @@ def _problems(
             if fault := ", ".join(faults) or of_handshake(folder, shown, anchors):
                 yield spec.name, f"{fault} ({RENEW})", Kind.WRONG
     for name in signed.keys() & {AUTHORITY, *(spec.name for spec in specs)}:
-        # Components do not depend on an intermediate's dates: its end must not stop renewals.
+        # Components ignore an intermediate's dates, so its expiry must not block renewals.
         stops = name != AUTHORITY and any(of_dates(signed[name][:1], now))
         for reason in of_dates(signed[name], now, days):
             yield name, f"{reason} ({RENEW})", Kind.WRONG if stops else Kind.SOON
 
 
 def ends(cluster: Cluster) -> dict[str, datetime]:
-    """Return when the first of the site's certificates in service ends, by folder."""
+    """Return the earliest expiry among the site's certificates in service, by folder."""
     found = {}
     for one in folders(cluster.home):
         names = {AUTHORITY, *(spec.name for spec in entrances(cluster.topology, one.plane))}
@@ -139,7 +139,7 @@ def ends(cluster: Cluster) -> dict[str, datetime]:
 
 
 def warnings(cluster: Cluster, now: datetime | None = None) -> Iterator[str]:
-    """Yield what only the site can renew, from CERT_RENEW_DAYS before its end."""
+    """Yield a warning for each folder with a certificate expiring within CERT_RENEW_DAYS."""
     now = now or datetime.now(UTC)
     for name, end in ends(cluster).items():
         if end <= now + timedelta(days=cluster.settings.cert_renew_days):
@@ -148,7 +148,7 @@ def warnings(cluster: Cluster, now: datetime | None = None) -> Iterator[str]:
 
 
 def lacks_next(folder: Folder) -> bool:
-    """Tell whether the site's intermediate is in use, and the announced authority is not one."""
+    """Tell whether a site intermediate is in use and the site has not signed the next CA."""
     states = [folder.signed(folder.read(state)) for state in (WANTED, SERVED)]
     new = store.read(folder.home, folder.plane, NEXT).certificate
     issuing = store.read(folder.home, folder.plane, AUTHORITY).certificate

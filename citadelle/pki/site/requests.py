@@ -1,4 +1,4 @@
-"""Signing requests (PKCS #10) for the site's authority; their keys never leave ``build/pki``."""
+"""Write signing requests (PKCS #10) for the site's CA; their keys never leave ``build/pki``."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ from citadelle.pki.store import AUTHORITY, NEXT
 def write(
     cluster: Cluster, planes: Sequence[str], target: Path, subject: str = "", *, leaves: bool
 ) -> list[Path]:
-    """Write one request for each plane's authority, or for each entrance; return the files.
+    """Write one request for each plane's CA, or for each endpoint; return the files.
 
-    Asked again before the answer came, a request keeps its key: the one that was sent still holds.
+    A repeated request keeps its key until the import, so the one already sent stays valid.
     """
-    start = _start(subject)
+    prefix = _subject_prefix(subject)
     pki.require_own(cluster)
     written = []
     for plane in planes:
         folder = Folder(cluster.home, plane)
-        for name, request in (_leaves if leaves else _intermediate)(cluster, folder, start):
+        for name, request in (_leaves if leaves else _intermediate)(cluster, folder, prefix):
             written.append(target / f"{plane}-{name}.csr")
             files.replace(written[-1], request.public_bytes(Encoding.PEM))
     return written
 
 
 def common_name(cluster: Cluster, name: str) -> str:
-    """Return an entrance's CN: every cluster has a `pg1`, and components tell theirs by this."""
+    """Return an endpoint's CN, which sets this cluster's `pg1` apart from any other's."""
     return f"{name}.{pki.fingerprint(cluster.home)}"
 
 
-def _start(subject: str) -> x509.Name:
+def _subject_prefix(subject: str) -> x509.Name:
     try:
         name = x509.Name.from_rfc4514_string(subject)
     except ValueError:
@@ -57,17 +57,17 @@ def _start(subject: str) -> x509.Name:
 
 
 def _intermediate(
-    cluster: Cluster, folder: Folder, start: x509.Name
+    cluster: Cluster, folder: Folder, prefix: x509.Name
 ) -> Iterator[tuple[str, x509.CertificateSigningRequest]]:
-    """The announced authority's if there is one: it cannot issue before the site has signed it."""
+    """Yield the request for the plane's CA, or for the next one, which needs it before issuing."""
     pairs = (store.read(cluster.home, folder.plane, name).pair for name in (NEXT, AUTHORITY))
     own = next(pair for pair in pairs if pair)
-    subject = x509.Name([*start.rdns, *own.certificate.subject.rdns])
+    subject = x509.Name([*prefix.rdns, *own.certificate.subject.rdns])
     yield "intermediaire", _request(subject, own.key, policy.authority_extensions())
 
 
 def _leaves(
-    cluster: Cluster, folder: Folder, start: x509.Name
+    cluster: Cluster, folder: Folder, prefix: x509.Name
 ) -> Iterator[tuple[str, x509.CertificateSigningRequest]]:
     folder.path.mkdir(mode=0o700, exist_ok=True)
     for spec in entrances(cluster.topology, folder.plane):
@@ -75,7 +75,7 @@ def _leaves(
         if not path.exists():
             files.replace(path, store.key_pem(ec.generate_private_key(policy.CURVE())), 0o600)
         own = x509.NameAttribute(NameOID.COMMON_NAME, common_name(cluster, spec.name))
-        subject = x509.Name([*start.rdns, x509.RelativeDistinguishedName([own])])
+        subject = x509.Name([*prefix.rdns, x509.RelativeDistinguishedName([own])])
         yield spec.name, _request(subject, store.private_key(path), policy.leaf_extensions(spec))
 
 

@@ -1,7 +1,7 @@
-"""From what was imported to what is delivered, in an order that breaks no link.
+"""Put imported site certificates into service, in an order that breaks no connection.
 
-Components first learn to verify the new certificates, then the entrances show them, then what only
-the former ones needed is forgotten. `invoke up` takes a step each time that nothing else waits.
+Components first trust the new certificates, then the endpoints present them, then the anchors of
+the old ones are removed. `invoke up` takes one step whenever it has nothing else to apply.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from citadelle.pki.store import AUTHORITY
 
 
 def want(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
-    """Have a plane show these chains, none for its own: at once if components can verify them."""
+    """Select the chains to serve (none: Citadelle's own), at once if components trust them."""
     needed = anchors.needed(folder, signed, folder.read(ANCHORS))
     trusted = anchors.extended(folder.read(ANCHORS), needed)
     content = [one for chain in signed.values() for one in chain]
-    # What a state needs is written before it: an interruption leaves the former one whole.
+    # A state's dependencies are written first, so an interruption leaves the old state intact.
     _derive(cluster, folder, trusted, content)
     folder.write(ANCHORS, trusted)
     folder.write(WANTED, content)
@@ -48,7 +48,7 @@ def want(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
 
 
 def advance(cluster: Cluster) -> bool:
-    """Take the next step, once every container runs with today's files; tell if there was one."""
+    """Take the next step, once all containers run with the current files; tell if there was one."""
     moved = False
     for folder in folders(cluster.home):
         trusted, wanted = folder.read(ANCHORS), folder.read(WANTED)
@@ -57,7 +57,7 @@ def advance(cluster: Cluster) -> bool:
             folder.write(SERVED, wanted)
             moved = True
         else:
-            kept = _kept(folder)
+            kept = _anchors_in_use(folder)
             folder.write(HELD, kept)
             folder.write(ANCHORS, kept)
             moved |= kept != trusted
@@ -73,7 +73,7 @@ def unfinished(home: Home) -> Iterator[str]:
                 f"{folder.plane} : « invoke up » apprend aux composants à vérifier les certificats "
                 "du site, puis les met en service par rechargement"
             )
-        elif _kept(folder) != folder.read(ANCHORS):
+        elif _anchors_in_use(folder) != folder.read(ANCHORS):
             who = "le cluster" if folder.plane == "server" else "la supervision"
             yield (
                 f"{folder.plane} : « invoke up » finit en redémarrant {who} nœud par nœud, pour "
@@ -90,7 +90,7 @@ def refresh(cluster: Cluster) -> None:
 def copy(
     folder: Folder, spec: Certificate, issuer: Chain, signer: str = AUTHORITY
 ) -> x509.Certificate | None:
-    """Return an entrance's own certificate, same key and dates, issued under the intermediate."""
+    """Reissue an endpoint's certificate under the intermediate, with the same key and dates."""
     own, authority = (store.read(folder.home, folder.plane, n).pair for n in (spec.name, signer))
     if own is None or authority is None:
         return None
@@ -102,8 +102,8 @@ def copy(
     return policy.new_leaf(spec, intermediate, validity, number, own.key).certificate
 
 
-def _kept(folder: Folder) -> list[x509.Certificate]:
-    """Return the anchors that what is served needs, in their order."""
+def _anchors_in_use(folder: Folder) -> list[x509.Certificate]:
+    """Return the anchors that the served chains still need, in their stored order."""
     trusted = folder.read(ANCHORS)
     needed = anchors.needed(folder, folder.signed(folder.read(SERVED)), trusted)
     return [one for one in trusted if one in needed]

@@ -1,0 +1,1 @@
+"""The test suite: unit tests, tests on running clusters, and their shared helpers."""

@@ -1,4 +1,4 @@
-"""A site's certificate authority, made by the openssl command: an RSA root and an issuer."""
+"""A site's certificate authority, made with openssl: an RSA root and an issuing authority."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that Debian lacks, from conda-forge."""
+"""Install from conda-forge the programs that Debian lacks."""
 
 import shutil
 import subprocess

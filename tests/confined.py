@@ -1,4 +1,4 @@
-"""Confined containers for what the product never does: any option of ``docker run``."""
+"""Confined test containers that accept any ``docker run`` option, unlike those of the product."""
 
 from __future__ import annotations
 

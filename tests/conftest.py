@@ -1,4 +1,4 @@
-"""What every cluster test starts from: the same topology as the cluster that it looks at.
+"""Fixtures shared by all cluster tests, built on the topology of the cluster under test.
 
 Unit tests use none of this. ``CITADELLE_HOME`` names the cluster (see citadelle/base/workspace.py).
 """

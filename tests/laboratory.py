@@ -1,4 +1,4 @@
-"""The nodes of the default laboratory: pytest lists tests before there is any cluster to ask."""
+"""The default laboratory's nodes, which pytest needs to collect tests before a cluster exists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the engine has under a cluster's name, whatever its labels."""
+"""List the engine's objects that bear a cluster's name, whatever their labels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How tests run the operator's commands: as he does, in a process of their own."""
+"""Run the operator's commands in a separate process, as an operator does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of docs/tutoriel.md, as its reader types them."""
+"""Extract the commands of docs/tutoriel.md as a reader would type them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The package as an operator gets it: built, then installed outside the checkout, with no index."""
+"""Build the wheel and install it outside the checkout with no index, as an operator gets it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small project under git, to export as the real one is: real git, real files, own key."""
+"""A small Git project with its own signing key, which tests export like the real project."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real RPMs and repositories, made on the spot with the tools of the dnf image."""
+"""Build real RPMs and repositories at test time, with the tools of the dnf image."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A local HTTP server, and the faults of real mirrors."""
+"""A local HTTP server that can simulate the faults of real mirrors."""
 
 from __future__ import annotations
 

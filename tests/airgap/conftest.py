@@ -1,4 +1,4 @@
-"""An upstream of the tests' own: repositories of real RPMs, their keys, their YAML files."""
+"""Fixtures for a local upstream: repositories of real RPMs, their keys and their YAML files."""
 
 from __future__ import annotations
 

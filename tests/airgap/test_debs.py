@@ -1,4 +1,4 @@
-"""Debian packages by the real apt, from a signed mirror of the tests' own."""
+"""Test the download of Debian packages with the real apt, from a signed local mirror."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What lies on the disk: lists, packages, their repository; interrupted, repeated, updated."""
+"""Test the lists, RPMs and repository that a download writes, also when resumed or repeated."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_mirror_that_asks_for_a_login(
 
 
 def test_wrong_address_is_told(upstream: Upstream, place: Path, mirror: Mirror) -> None:
-    """Which repository, and where to mend it."""
+    """Which repository, and where to fix it."""
     (place / "repodata" / "repomd.xml").unlink()
 
     with pytest.raises(CitadelleError, match=r"(?s)Dépôt illisible.*'base'.* dans depots\.yml"):

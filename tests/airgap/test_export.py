@@ -1,4 +1,4 @@
-"""The bundle: whole or not at all, the same twice, without secrets."""
+"""Test that the export of a bundle is atomic and reproducible, and includes no secret."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The archive of images, by the real engine: the same twice, and loaded as it was."""
+"""Test with the real engine that the image archive is reproducible and loads unchanged."""
 
 from __future__ import annotations
 

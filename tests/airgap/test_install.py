@@ -1,4 +1,4 @@
-"""What is produced installs: dnf, an empty host, no network, no other repository."""
+"""Test that dnf installs the exported RPMs on an empty host, offline, with no other repository."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TimescaleDB's earlier libraries, added to the image of a bundle by the real engine."""
+"""Test with the real engine that earlier TimescaleDB libraries are added to a bundle's image."""
 
 import secrets
 

@@ -1,4 +1,4 @@
-"""What is chosen: what dnf would install on an empty host of the target, and why it may not."""
+"""Test that resolution selects what dnf would install on an empty target, or explains why not."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ WORLD = (
 
 @pytest.mark.parametrize("arch", ["x86_64", "aarch64"])
 def test_closure(upstream: Upstream, arch: str) -> None:
-    """Newest versions, capabilities, files, heirs; the right architecture; nothing recommended."""
+    """Newest versions, capabilities, files, obsoletes and architecture count; Recommends do not."""
     upstream.add("base", *WORLD)
     upstream.arch, upstream.wanted = arch, ["app >= 2", "/usr/share/lib/data", "old"]
 

@@ -1,4 +1,4 @@
-"""A package or an index counts when a key that depots.yml pins has signed exactly it."""
+"""Test that a package or an index is accepted only if a key pinned in depots.yml signed it."""
 
 from __future__ import annotations
 

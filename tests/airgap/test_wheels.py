@@ -1,4 +1,4 @@
-"""Wheels by the real pip, from an index of the tests' own: kept, checked again, fetched again."""
+"""Test how wheels are cached, verified and fetched again, with the real pip and a local index."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Four applications, each set up as its guide says, and used through its own HTTP interface."""
+"""Four applications, each set up as its guide says and driven through its HTTP interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The image that holds the applications: built when first used, named after what it is made of."""
+"""Build the applications' image on first use, under a name derived from its sources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator's commands: the only thing that these tests do to the cluster."""
+"""Run the operator's commands, which are the only way these tests change the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The applications' server: one container, which reaches the cluster by its published ports."""
+"""The container that runs the applications and reaches the cluster by its published ports."""
 
 from __future__ import annotations
 

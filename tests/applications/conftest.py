@@ -1,4 +1,4 @@
-"""A cluster of its own with docs/exemples/databases.yml, and the applications installed on it."""
+"""A dedicated cluster with docs/exemples/databases.yml, and the installed applications."""
 
 from __future__ import annotations
 

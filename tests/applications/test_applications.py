@@ -1,6 +1,6 @@
-"""Unmodified applications work from their entries of databases.yml, and through a switchover.
+"""Test that unmodified applications work from their databases.yml entries, across a switchover.
 
-Through PgBouncer, with verify-full; no SQL is run here, as the superuser or as anybody else.
+They connect through PgBouncer with verify-full. The tests run no SQL themselves, under any role.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Gitea and node-pg-migrate work at the first address of `db.add`, and stop at the second."""
+"""Test that Gitea and node-pg-migrate work at the first address of `db.add`, not the second."""
 
 import os
 import shutil

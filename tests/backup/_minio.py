@@ -1,4 +1,4 @@
-"""A real MinIO over TLS, on an address of this machine: by default, that of Docker's bridge."""
+"""Run a real MinIO over TLS on a local address, by default that of Docker's bridge."""
 
 import base64
 import hashlib

@@ -1,4 +1,4 @@
-"""Damage to the cluster's own repository, undone afterwards; and rows in segments of their own."""
+"""Helpers that temporarily damage the backup repository and write rows in separate WAL segments."""
 
 from contextlib import contextmanager
 

@@ -1,4 +1,4 @@
-"""A cluster of its own, whose repository these tests cut off and restore from."""
+"""A dedicated cluster, whose backup repository these tests disconnect and restore from."""
 
 from __future__ import annotations
 

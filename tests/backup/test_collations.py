@@ -1,4 +1,4 @@
-"""Data that come from another version of ICU: indexes are rebuilt, or the command fails."""
+"""Test that data from another ICU version get their indexes rebuilt, or the command fails."""
 
 from citadelle.databases import collations
 from tests.backup._repository import refused, sql

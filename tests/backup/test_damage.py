@@ -1,4 +1,4 @@
-"""A damaged repository: no command reports success, each names what is lacking."""
+"""Test that with a damaged repository no command reports success and each names what is missing."""
 
 import re
 import subprocess

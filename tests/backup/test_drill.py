@@ -1,4 +1,4 @@
-"""`invoke drill.restore`: whoever has never restored a backup has none."""
+"""Test `invoke drill.restore`, which checks that backups can really be restored."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_one_wrong_bit_is_found(spoilt: Cluster) -> None:
 
 
 def test_drill_that_succeeds_ends_the_warning(arena: Cluster) -> None:
-    """The same backup, mended; and what came after the drill's moment takes nothing away.
+    """The same backup, repaired; and what came after the drill's moment takes nothing away.
 
     A segment may end just after it, with whatever the drill did to clear up.
     """

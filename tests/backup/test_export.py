@@ -1,4 +1,4 @@
-"""`invoke backup.export`: a removable disk and the vault's files are enough."""
+"""Test that the disk written by `invoke backup.export` and the vault are enough to restore."""
 
 from unittest.mock import Mock
 

@@ -1,4 +1,4 @@
-"""A repository and the key of another one: after a disaster, an .env made anew."""
+"""Test a repository with the wrong encryption key, as when .env is recreated after a disaster."""
 
 from __future__ import annotations
 

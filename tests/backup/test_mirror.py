@@ -1,4 +1,4 @@
-"""A second repository: all that burnt comes back from it, the first repository included."""
+"""Test that a second repository restores everything after a total loss, the first one included."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def doubled(arena: Cluster, house: Path) -> Iterator[Cluster]:
-    """The cluster with a second repository, on an SFTP server of the house; then without."""
+    """The cluster with a second repository, on an SFTP server of the site; then without."""
     # This machine's, on a network that stays when the cluster's are gone.
     (bridge,) = engine.api.inspect("network", "bridge")
     address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])

@@ -1,4 +1,4 @@
-"""One database goes back, comes forward again, vanishes and returns; the others notice nothing."""
+"""Test restoring one database, undoing that and recovering a dropped one; others are unaffected."""
 
 from __future__ import annotations
 

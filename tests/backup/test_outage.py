@@ -1,4 +1,4 @@
-"""A repository that does not answer: the cluster serves on, its disk stays free, the hole shows."""
+"""Test a repository outage: the cluster serves, its disk does not fill, the WAL gap is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The way out of docs/differences.md: a backup opens with Debian's packages alone."""
+"""Test the exit path of docs/differences.md: a backup restores with Debian's packages alone."""
 
 from citadelle.backup import backups
 from citadelle.backup.source import PLACE, Source

@@ -1,4 +1,4 @@
-"""A deleted table: the data go back to the second before, beside the cluster, then in its place."""
+"""Test PITR to the second before a table was deleted: beside the cluster, then in place."""
 
 from __future__ import annotations
 

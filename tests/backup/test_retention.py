@@ -1,4 +1,4 @@
-"""Expiry, by pgBackRest itself, on a copy of the repository whose disk has no byte left."""
+"""Test that pgBackRest expires backups on a copy of the repository whose disk is full."""
 
 import json
 

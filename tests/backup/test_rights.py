@@ -1,4 +1,4 @@
-"""What a thief gets: of the repository's disk, of the repository, of a PostgreSQL's pod."""
+"""Test what an attacker gains from the repository's disk, the repository or a PostgreSQL pod."""
 
 from __future__ import annotations
 

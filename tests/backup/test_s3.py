@@ -1,4 +1,4 @@
-"""A bucket with object lock gives the cluster back, whatever its credentials were used for."""
+"""Test that a bucket with object lock restores the cluster even if its credentials are abused."""
 
 import time
 

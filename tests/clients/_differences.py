@@ -1,4 +1,4 @@
-"""What applications may meet here and not at a plain PostgreSQL: differences.yml, reviewed."""
+"""Load differences.yml, the reviewed list of differences from plain PostgreSQL."""
 
 from __future__ import annotations
 

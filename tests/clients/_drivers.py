@@ -1,4 +1,4 @@
-"""The drivers, and what became of their work at one entrance."""
+"""Run each driver's workload against one endpoint and collect the outcomes."""
 
 from __future__ import annotations
 

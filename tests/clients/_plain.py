@@ -1,4 +1,4 @@
-"""A PostgreSQL 17 as anybody installs it, beside the cluster: what applications expect of one."""
+"""Run a stock PostgreSQL 17 beside the cluster, as the reference for what applications expect."""
 
 from __future__ import annotations
 

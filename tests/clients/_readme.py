@@ -1,4 +1,4 @@
-"""How docs/connexion.md tells an application to connect, aimed at the servers of a test."""
+"""Extract the connection examples of docs/connexion.md and point them at a test's servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each known difference from plain PostgreSQL is told to those who will meet it."""
+"""Test that each known difference from plain PostgreSQL is documented."""
 
 from __future__ import annotations
 

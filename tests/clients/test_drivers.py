@@ -1,7 +1,7 @@
-"""Real drivers do the same ordinary work at a plain PostgreSQL, by 5000 and by 6432.
+"""Test that real drivers behave the same on plain PostgreSQL and on ports 5000 and 6432.
 
-Each connects with the README's own text. What differs from plain PostgreSQL is in differences.yml:
-a new difference fails, and so does one that is gone.
+Each connects with the documented example. Known differences are listed in differences.yml: a new
+difference fails the test, and so does one that has disappeared.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""An application's database saved and restored, from a plain PostgreSQL to here and back.
+"""Test dumping and restoring a database from plain PostgreSQL to the cluster and back.
 
-In pg_dump's two formats that DBAs use, without an option, and without a word on standard error.
+The two usual pg_dump formats must work with no extra option and no output on standard error.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""docs/exemples/reprise.py: what a lost transaction becomes."""
+"""Test how docs/exemples/reprise.py retries a transaction whose connection was lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service file that `invoke certs` writes: `psql service=citadelle`."""
+"""Test that `psql service=citadelle` connects with the file that `invoke certs` writes."""
 
 from __future__ import annotations
 

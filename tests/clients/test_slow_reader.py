@@ -1,4 +1,4 @@
-"""A client may stop reading for a while, as `pg_dump` does before a slow disk."""
+"""Test that a client may stop reading for a while, as `pg_dump` does on a slow disk."""
 
 from __future__ import annotations
 

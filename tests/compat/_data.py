@@ -1,4 +1,4 @@
-"""What an application wrote before the upgrade, and how it is found again."""
+"""Helpers to write application data before an upgrade and to find them again afterwards."""
 
 import re
 

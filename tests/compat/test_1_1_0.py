@@ -1,4 +1,4 @@
-"""From release 1.1.0: its keys of databases.yml, a backup before a switchover, a db.dump."""
+"""Test the upgrade from 1.1.0: its databases.yml keys, a backup before a switchover, a db.dump."""
 
 import json
 import subprocess

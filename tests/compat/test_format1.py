@@ -1,4 +1,4 @@
-"""From release c34f391: no machines.yml, no backups, no monitoring, other networks."""
+"""Test the upgrade from c34f391: no machines.yml, backups or monitoring, and other networks."""
 
 from types import SimpleNamespace
 

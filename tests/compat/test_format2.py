@@ -1,4 +1,4 @@
-"""From release d460831, with an extra database, an extension, a backup and a vault."""
+"""Test the upgrade from d460831, with an extra database, an extension, a backup and a vault."""
 
 import re
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""From release 942d7a4, with databases.yml, a logical slot, dedicated disks and an export."""
+"""Test the upgrade from 942d7a4, with databases.yml, a logical slot, dedicated disks, an export."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The PostgreSQL that a hospital leaves: on a machine's own address, with clients of its own."""
+"""The source PostgreSQL of an import, running on a host address with its own clients."""
 
 from __future__ import annotations
 

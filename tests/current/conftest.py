@@ -1,4 +1,4 @@
-"""A cluster of its own, whose secrets these tests replace."""
+"""A dedicated cluster, whose secrets these tests rotate."""
 
 from __future__ import annotations
 

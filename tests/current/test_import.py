@@ -1,4 +1,4 @@
-"""A database comes from another PostgreSQL, which serves its application until the last second."""
+"""Test importing a database from a PostgreSQL that serves its application until the cutover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every internal password, then every authority, replaced while clients write and read."""
+"""Test rotating every internal password, then every certificate authority, under client load."""
 
 from __future__ import annotations
 

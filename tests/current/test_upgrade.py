@@ -1,4 +1,4 @@
-"""PostgreSQL 17 becomes 18 while clients write and read, and 17 again."""
+"""Test the upgrade from PostgreSQL 17 to 18 under client load, and the rollback to 17."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator who edits databases.yml, and the applications that then connect."""
+"""A helper that edits databases.yml as an operator does and connects as the applications do."""
 
 import psycopg
 

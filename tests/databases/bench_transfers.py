@@ -1,6 +1,6 @@
-"""db.load, db.dump and db.list beside the plain tools; prints ratios, and judges no time.
+"""Benchmark db.load, db.dump and db.list against the plain tools.
 
-pytest -s tests/databases/bench_transfers.py
+It prints ratios and asserts no timing: pytest -s tests/databases/bench_transfers.py
 """
 
 import os

@@ -1,4 +1,4 @@
-"""A cluster of its own, whose databases.yml these tests write."""
+"""A dedicated cluster, whose databases.yml these tests write."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""databases.yml on a running cluster: what each role can do, and what a change never does."""
+"""Test databases.yml on a running cluster: each role's privileges, and the safety of changes."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""A plain PostgreSQL's databases answer here as they did there, and go back there."""
+"""Test that databases loaded from plain PostgreSQL behave the same and can be moved back."""
 # the names are the test's own
 
 import gzip

@@ -1,4 +1,4 @@
-"""Fifty databases with default settings: their pools follow the demand."""
+"""Test that the pools of fifty databases with default settings follow the demand."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""Databases linked to others: logical slots across a switchover and a failover, postgres_fdw."""
+"""Test postgres_fdw, and logical slots across a switchover and a failover."""
 
 import json
 import threading

@@ -1,4 +1,4 @@
-"""pg_cron, pg_partman and TimescaleDB: added to a running cluster, and used by the owner alone."""
+"""Test adding pg_cron, pg_partman and TimescaleDB to a running cluster, for the owner's use."""
 
 import json
 

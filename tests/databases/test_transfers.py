@@ -1,4 +1,4 @@
-"""Databases loaded from pg_dump's files, cloned and dropped, as an operator would."""
+"""Test loading databases from pg_dump files, cloning them and dropping them."""
 # ruff: noqa: S608  # the names are the test's own
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An ordinary application: docs/exemples/application.py, run as its reader would run it."""
+"""Test the example application, docs/exemples/application.py, run as a user would run it."""
 
 from __future__ import annotations
 

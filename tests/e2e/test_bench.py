@@ -1,4 +1,4 @@
-"""A second of every measure on the real cluster: the tools are understood, nothing stays."""
+"""Run each benchmark for a second, to test that its output is parsed and nothing is left behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`invoke doctor` on a running cluster: it reads it all, and names what an application left."""
+"""Test that `invoke doctor` reads a running cluster and reports what an application left behind."""
 
 from __future__ import annotations
 

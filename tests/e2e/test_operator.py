@@ -1,4 +1,4 @@
-"""What the operator's commands say and do on a running cluster."""
+"""Test the output and the effects of the operator's commands on a running cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `update` goes by: real apt, asked from the cluster's own image; no mirror is needed."""
+"""Test how `update` detects new packages, with the apt of the cluster's image and no mirror."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator's commands on both sides: export from an engine, install and run on a machine."""
+"""Helpers that export a bundle from an engine, then install and run it on a machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A machine of Debian testing, with its Docker and the defaults of Docker 29."""
+"""A Debian testing machine with its packaged Docker and the defaults of Docker 29."""
 
 from __future__ import annotations
 

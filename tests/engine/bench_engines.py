@@ -1,6 +1,6 @@
-"""Podman beside Docker, on one server each, in turn; prints ratios, and judges no time.
+"""Benchmark Podman against Docker, in turn, on one server each.
 
-pytest -s tests/engine/bench_engines.py
+It prints ratios and asserts no timing: pytest -s tests/engine/bench_engines.py
 """
 
 import json

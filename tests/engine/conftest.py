@@ -1,4 +1,4 @@
-"""Today's Docker in a machine of its own, and a bundle of this checkout installed there."""
+"""Fixtures: a machine with a recent Docker, and a bundle of this checkout installed on it."""
 
 from __future__ import annotations
 

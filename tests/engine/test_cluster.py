@@ -1,4 +1,4 @@
-"""A cluster on today's Docker: it starts, fails over and passes the audit."""
+"""Test that a cluster on a recent Docker starts, fails over and passes the audit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Images between the two stores. After test_cluster.py: an export takes the bundle's names away."""
+"""Test moving images between Docker's classic image store and containerd's.
+
+These tests run after test_cluster.py, because an export removes the bundle's image names.
+"""
 
 from __future__ import annotations
 

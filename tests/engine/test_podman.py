@@ -1,4 +1,4 @@
-"""A bundle made by Docker, on a machine that has Podman, no Docker daemon and no router."""
+"""Test a bundle made with Docker on a machine that has Podman, no Docker daemon and no router."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The users of etcd."""
+"""Fixtures that call etcd as each of its users."""
 
 from __future__ import annotations
 

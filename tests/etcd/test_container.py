@@ -1,6 +1,6 @@
-"""The inside of an etcd container.
+"""Test the listeners and certificates inside an etcd container.
 
-What all containers are like: tests/security/test_containers.py.
+The checks common to all containers are in tests/security/test_containers.py.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Authentication: a good certificate alone opens nothing."""
+"""Test etcd's authentication: a valid certificate alone grants no access."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Certificates that only differ by a name: the name decides.
+"""Test that etcd accepts or refuses otherwise identical peer certificates by their name.
 
-No other authority's certificate passes, whatever its names: tests/security/test_etcd_names.py.
+tests/security/test_etcd_names.py checks that no other authority's certificate passes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The two doors of etcd: who is served.
+"""Test who is served on etcd's client and peer listeners.
 
-Whom TLS refuses there, and in what words, is in tests/security (test_certificates.py,
-test_protocols.py, test_clear_text.py).
+TLS refusals and their alerts are tested in tests/security (test_certificates.py, test_protocols.py,
+test_clear_text.py).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def _get(
     node: str,
     seconds: float = tls.ANSWER_SECONDS,
 ) -> str:
-    """Ask for what both doors answer to whoever passes their TLS; return its first line."""
+    """Ask for what both listeners answer to whoever passes their TLS; return its first line."""
     request = f"GET /version HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n\r\n".encode()
     place = str(topology.address(node, "dcs"))
     answer = tls.answer(place, port, request, context, node, seconds)

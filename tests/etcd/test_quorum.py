@@ -1,4 +1,4 @@
-"""Three members, one leader, and what keeps their data sound."""
+"""Test that etcd has three healthy members, one leader and settings that protect its data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Users of etcd: who may do what once his certificate is accepted."""
+"""Test the permissions of each etcd user once its certificate is accepted."""
 
 from __future__ import annotations
 

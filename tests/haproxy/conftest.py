@@ -1,4 +1,4 @@
-"""The entrances of the load balancers, one by one, as an application meets them."""
+"""Fixtures that connect to each load balancer endpoint as an application does."""
 
 from __future__ import annotations
 

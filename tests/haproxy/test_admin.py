@@ -1,7 +1,7 @@
-"""The administration page of each load balancer, and its stats socket.
+"""Test the administration page and the stats socket of each load balancer.
 
-Any way to change state through the page: tests/security/test_admin_page.py; clear text and older
-versions of TLS: tests/security (test_clear_text.py, test_protocols.py).
+Attempts to change state through the page are in tests/security/test_admin_page.py. Clear text and
+older TLS versions are in tests/security (test_clear_text.py, test_protocols.py).
 """
 
 from __future__ import annotations

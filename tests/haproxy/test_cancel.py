@@ -1,4 +1,4 @@
-"""Cancelling a statement by 5000 and 5001, as on plain PostgreSQL.
+"""Test that statements can be cancelled through ports 5000 and 5001, as on plain PostgreSQL.
 
 CANCEL_REQUESTS=strict is shown in tests/security/test_cancel.py.
 """

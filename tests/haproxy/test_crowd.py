@@ -1,4 +1,4 @@
-"""More direct connections than one address may have: refused, and the operator is told why."""
+"""Test that direct connections over the per-address limit are refused, with an explanation."""
 
 from __future__ import annotations
 

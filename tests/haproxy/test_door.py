@@ -1,7 +1,7 @@
-"""The door of 5000 and 5001: TLS or nothing, before anything reaches PostgreSQL.
+"""Test that the listeners on 5000 and 5001 require TLS before anything reaches PostgreSQL.
 
-Other beginnings in clear, older versions, other authorities, other accounts: tests/security
-(test_clear_text.py, test_protocols.py, test_servers.py, test_passwords.py).
+Other clear-text openings, older versions, other authorities and other accounts are tested in
+tests/security (test_clear_text.py, test_protocols.py, test_servers.py, test_passwords.py).
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def test_ssl_request_is_answered(entrance: Endpoint) -> None:
 
 @pytest.mark.parametrize("payload", REFUSED.values(), ids=REFUSED)
 def test_anything_but_tls_is_cut_without_an_answer(entrance: Endpoint, payload: bytes) -> None:
-    """User names and statements in clear, or attacks on the server, stop at the door."""
+    """User names and statements in clear, or attacks on the server, stop at the listener."""
     assert tls.answer(entrance.host, entrance.port, payload) == b""
 
 

@@ -1,6 +1,6 @@
-"""Who reaches whom: what listens, and what the networks keep apart.
+"""Test what listens in the load balancers and the pods, and how the networks isolate them.
 
-What is published, and the networks' own settings: tests/security/test_containers.py.
+Published ports and network settings are tested in tests/security/test_containers.py.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def test_pod_listens_only_where_intended(
 
 @pytest.mark.parametrize("name", [*HAPROXY, *GATEWAYS])
 def test_nothing_listens_in_ipv6(container: Containers, name: str) -> None:
-    """A forgotten second family is a forgotten door."""
+    """A forgotten second family is a forgotten listener."""
     assert kernel.ipv6_sockets(container(name)) == ""
 
 
@@ -55,7 +55,7 @@ def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str)
 @pytest.mark.parametrize("pod", PG)
 @pytest.mark.lengthy
 def test_pod_does_not_reach_the_entrances(topology: Topology, pod: str) -> None:
-    """A pod in the wrong hands meets no door of the applications (it does meet etcd's)."""
+    """A pod in the wrong hands meets no listener of the applications (it does meet etcd's)."""
     s = topology.settings
     dcs = {(str(topology.address(node, "dcs")), s.etcd_client_port) for node in ETCD}
     assert network.reached(topology, f"{pod}-gw", network.entrances(topology) | dcs) == dcs

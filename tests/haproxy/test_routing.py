@@ -1,4 +1,4 @@
-"""Where each entrance leads, and what PostgreSQL knows of who came."""
+"""Test where each endpoint routes, and that PostgreSQL sees the client's own address."""
 
 from __future__ import annotations
 
@@ -82,6 +82,6 @@ def test_activity_shows_the_clients_own_address(enter: Connect, topology: Topolo
 
 @pytest.mark.skipif(psycopg.pq.version() < 170000, reason="sslnegotiation: libpq 17")
 def test_direct_tls_enters(enter: Connect) -> None:
-    """The door also takes a ClientHello, and leads to a server that speaks ALPN postgresql."""
+    """The listener also takes a ClientHello, and leads to a server that speaks ALPN postgresql."""
     with enter(sslnegotiation="direct") as connection:
         assert connection.execute("SELECT 1").fetchone() == (1,)

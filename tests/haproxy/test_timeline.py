@@ -1,4 +1,4 @@
-"""The cluster's own check of primaries, run by a HAProxy apart against two that claim the role."""
+"""Test the cluster's primary check in a separate HAProxy, when two nodes claim to be primary."""
 
 import re
 

@@ -1,7 +1,7 @@
-"""The gateways' tunnel port: only a load balancer's certificate opens it.
+"""Test that the gateways' tunnel port accepts only a load balancer's certificate.
 
-Certificates of another use, older versions, other requests in clear: tests/security
-(test_certificates.py, test_protocols.py, test_clear_text.py).
+Certificates for other uses, older versions and other clear-text requests are tested in
+tests/security (test_certificates.py, test_protocols.py, test_clear_text.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a load balancer in the wrong hands may say at the tunnel: never a trusted address.
+"""Test that a compromised load balancer cannot claim a trusted address in the tunnel.
 
 PostgreSQL trusts some addresses more (pg_hba.conf): loopback for the superuser, the pods for
 replication. The gateway opens its connection *from* the announced address, so a forged header

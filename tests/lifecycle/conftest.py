@@ -1,4 +1,4 @@
-"""A cluster of the lifecycle tests' own: they interrupt, change and destroy it."""
+"""A dedicated cluster, which the lifecycle tests interrupt, change and destroy."""
 
 from __future__ import annotations
 

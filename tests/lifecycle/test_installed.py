@@ -1,4 +1,4 @@
-"""From the wheel: `citadelle certs up` in an empty folder, and what an operator does next."""
+"""Test the installed wheel: `citadelle certs up` in an empty folder, then the usual commands."""
 
 from __future__ import annotations
 

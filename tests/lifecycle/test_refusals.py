@@ -1,4 +1,4 @@
-"""What `up` refuses before it touches anything: exit code 2, French reason, nothing created."""
+"""Test the preflight refusals of `up`: exit code 2, a reason in French and nothing created."""
 
 from __future__ import annotations
 

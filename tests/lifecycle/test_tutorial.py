@@ -1,4 +1,4 @@
-"""docs/tutoriel.md, command by command, on a cluster that has never run."""
+"""Run every command of docs/tutoriel.md on a cluster that has never been started."""
 
 from __future__ import annotations
 

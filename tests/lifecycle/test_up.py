@@ -1,4 +1,4 @@
-"""`up` from any state: interrupted at each step, then again; on new ports; down and up."""
+"""Test `up` from any state: after an interruption at each step, on new ports and after `down`."""
 
 from __future__ import annotations
 

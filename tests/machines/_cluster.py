@@ -1,4 +1,4 @@
-"""What the tests of a cluster on several machines share."""
+"""Helpers shared by the tests of a cluster on several machines."""
 
 from __future__ import annotations
 

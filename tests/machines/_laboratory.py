@@ -1,9 +1,9 @@
-"""Servers on one network, made on the spot.
+"""Create test servers on one network.
 
-The bridge between them is in a namespace of its own: the firewall of this machine, which drops
-what it forwards as soon as it has an engine, never sees their packets, and nothing is left of it
-afterwards. This machine is the operator's: it has one leg there, and no part in what they say to
-each other.
+Their bridge is in its own network namespace. The host's firewall, which drops forwarded packets
+once an engine is installed, thus never sees their traffic, and nothing remains afterwards. The host
+is the operator's workstation: it has one interface on the bridge and takes no part in the traffic
+between the servers.
 """
 
 from __future__ import annotations

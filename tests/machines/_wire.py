@@ -1,4 +1,4 @@
-"""What passes between the machines of the laboratory, captured on the bridge that links them."""
+"""Capture the traffic between the laboratory's machines on the bridge that links them."""
 
 from __future__ import annotations
 

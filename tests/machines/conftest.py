@@ -1,4 +1,4 @@
-"""Four hardened servers on one network, driven from this one; a cluster on three of them."""
+"""Four hardened servers on one network, driven from this host, with a cluster on three."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What stands in a cluster's way is said before anything is put on a machine."""
+"""Test that obstacles to a deployment are reported before anything is put on a machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster on three machines, as its operator and its clients see it, from its first start on."""
+"""Test a cluster on three machines from its first start, as its operator and clients see it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.machines._cluster import BACK_SECONDS, STEADY_SECONDS, invoke
 from tests.machines._laboratory import OPERATOR, Laboratory
 
 SSH_PORT = 22
-# A machine next door answers, or refuses, within milliseconds.
+# A machine on the same network answers, or refuses, within milliseconds.
 LOOK_SECONDS = 3
 
 

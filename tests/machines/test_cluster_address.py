@@ -1,6 +1,7 @@
-"""One address for a client that takes one host: turned on, moved by faults, turned off.
+"""Test the virtual IP for single-host clients: enabled, moved by faults, then disabled.
 
-In order: each test goes on from what the one before has left. srv1 and srv3 may hold it.
+The tests run in order, each from the state that the previous one left. srv1 and srv3 may hold the
+address.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Servers drained, rebooted with or without notice, and all cut at once, while clients work."""
+"""Test drains, planned and unplanned reboots and a power cut of all servers, under client load."""
 
 import json
 import subprocess

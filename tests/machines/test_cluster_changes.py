@@ -1,4 +1,4 @@
-"""What a system administrator does to a server that carries nodes."""
+"""Test the changes that a system administrator makes to a server that hosts nodes."""
 
 import psycopg
 import pytest

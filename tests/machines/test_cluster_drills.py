@@ -1,4 +1,4 @@
-"""A site measures its own servers."""
+"""Test that a site can run the drills and the benchmark on its own servers."""
 
 import json
 import re

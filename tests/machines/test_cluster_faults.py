@@ -1,7 +1,7 @@
-"""Machines that die, are parted, come back, or are replaced by the fourth.
+"""Test machines that crash, are partitioned, come back or are replaced by the fourth.
 
-In order, after test_cluster.py: each test goes on from what the one before has left. The operator's
-machine takes no part in what the nodes decide.
+The tests run in order, after test_cluster.py, each from the state that the previous one left. The
+operator's machine takes no part in what the nodes decide.
 """
 
 from __future__ import annotations

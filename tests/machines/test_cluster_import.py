@@ -1,4 +1,4 @@
-"""A database that comes from another PostgreSQL, whatever machine the primary is on."""
+"""Test importing a database from another PostgreSQL, whichever machine hosts the primary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Dumps and exports go through the engine: each gives every byte, also to a slow reader."""
+"""Test that dumps and exports streamed through each engine are complete, even for a slow reader."""
 
 import random
 import time

@@ -1,4 +1,4 @@
-"""Another major version of PostgreSQL on several machines; one of them dies in the middle."""
+"""Test a major PostgreSQL upgrade on several machines, also when one crashes midway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator's workstation is lost: another one, with the vault alone, goes on."""
+"""Test that a new workstation, with only the vault, takes over from a lost one."""
 
 from __future__ import annotations
 

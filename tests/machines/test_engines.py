@@ -1,4 +1,4 @@
-"""Several engines, spoken to as one: by the names of what they have."""
+"""Test driving several engines as one, with each call routed by the name of its object."""
 
 from __future__ import annotations
 

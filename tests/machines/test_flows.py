@@ -1,4 +1,4 @@
-"""The rules that `invoke flows` gives close published ports, which other rules leave open."""
+"""Test that the firewall rules of `invoke flows` close published ports that others leave open."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Images reach the machines that need them, once, without a registry."""
+"""Test that images are sent once to the machines that need them, without a registry."""
 
 from __future__ import annotations
 

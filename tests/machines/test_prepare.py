@@ -1,4 +1,4 @@
-"""What a machine lacks is said, then installed, whatever its sudo asks for."""
+"""Test that a machine's missing prerequisites are reported, then installed, with any sudo setup."""
 
 from dataclasses import replace
 

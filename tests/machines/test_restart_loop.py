@@ -1,4 +1,4 @@
-"""A container that crashes in a loop stays down once stopped: its data may be deleted next."""
+"""Test that a crash-looping container stays down once stopped, as its data may be deleted next."""
 
 import io
 import tarfile

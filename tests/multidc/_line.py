@@ -1,7 +1,7 @@
-"""Two ends of a line, measured: connection times, datagrams that arrive, a transfer's speed.
+"""Measure a network link: connection times, datagram loss and throughput.
 
-Each end is a container of ours in a machine's network namespace, as near as can be to what its
-components send and get.
+Each end is a test container in a machine's network namespace, so that it sees the link as that
+machine's components do.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The nodes of each datacentre, and what a client sees of them."""
+"""Helpers that list the nodes of each datacentre and observe them as a client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two datacentres: a cluster of its own, whose sites these tests cut, slow down and lose."""
+"""A dedicated cluster on two datacentres, which these tests partition, slow down and stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""By default the remote only follows: it is never counted on, and never promoted by itself."""
+"""Test that by default the remote replica is never synchronous nor promoted automatically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PgBouncer goes through the load balancer of its own datacentre, and around it when it is dead."""
+"""Test that PgBouncer uses its own datacentre's load balancer, or another when that one is down."""
 
 from __future__ import annotations
 

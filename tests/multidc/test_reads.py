@@ -1,4 +1,4 @@
-"""5001: the own datacentre first, whoever is fresh enough, the primary only if .env says so."""
+"""Test read routing on 5001: local replicas first, no lagging one, the primary if .env allows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""REMOTE_REPLICATION: who a commit waits for, and who takes over, as `.env` says."""
+"""Test how REMOTE_REPLICATION decides which standbys a commit waits for and which takes over."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three sites, one etcd in each: the loss of the preferred one is survived without a human."""
+"""Test automatic failover when the preferred of three sites, each with one etcd member, is lost."""
 
 from __future__ import annotations
 

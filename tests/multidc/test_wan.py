@@ -1,4 +1,4 @@
-"""`invoke wan`: what the machines of two sites really see of each other, before, during, after."""
+"""Test `invoke wan` by measuring the link between two sites before, during and after it applies."""
 
 from __future__ import annotations
 

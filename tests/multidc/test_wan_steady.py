@@ -1,4 +1,4 @@
-"""Over a slow, lossy line: nobody is elected or promoted, and nothing is lost."""
+"""Test that a slow, lossy link causes no election, no promotion and no data loss."""
 
 from __future__ import annotations
 

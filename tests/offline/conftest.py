@@ -1,4 +1,4 @@
-"""A real export, and the machine without a network that receives it."""
+"""Fixtures: a real exported bundle, and the offline machine that receives it."""
 
 from __future__ import annotations
 

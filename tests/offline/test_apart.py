@@ -1,4 +1,4 @@
-"""The proof proves something only where there is no network: first of all, that there is none."""
+"""Test first that the offline machine has no network, since the other tests rely on that."""
 
 from __future__ import annotations
 

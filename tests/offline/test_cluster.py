@@ -1,4 +1,4 @@
-"""The cluster and its tests, where nothing can be fetched."""
+"""Start the cluster and run its tests on a machine that can download nothing."""
 
 from __future__ import annotations
 

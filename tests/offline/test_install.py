@@ -1,4 +1,4 @@
-"""The bundle is verified where it arrives; what is installed is what it holds."""
+"""Test that the bundle is verified on the target machine and that its contents are installed."""
 
 from __future__ import annotations
 

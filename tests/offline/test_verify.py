@@ -1,4 +1,4 @@
-"""The whole verification, as on the machine that prepared the bundle, where nothing can be had."""
+"""Run on the offline machine the same full verification as on the one that made the bundle."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One cluster with every option, on three hardened servers; srv1 has Podman."""
+"""A cluster with every option enabled, on three hardened servers; srv1 runs Podman."""
 
 import shutil
 

@@ -1,4 +1,7 @@
-"""Each option still works after each operation. In order: each test goes on from the last."""
+"""Test that each option still works after each operation.
+
+The tests run in order, each from the state that the previous one left.
+"""
 
 import json
 from datetime import UTC, datetime, timedelta

@@ -1,4 +1,4 @@
-"""What Patroni's own code makes of a hostile configuration, asked inside a pod."""
+"""Run Patroni's own code inside a pod to see how it treats a hostile configuration."""
 
 from __future__ import annotations
 

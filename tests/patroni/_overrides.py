@@ -1,6 +1,6 @@
-"""Cases for the pinned Patroni, run by the Python of a node: ``python - CASE``.
+"""Test cases for the pinned Patroni, run by a node's Python as ``python - CASE``.
 
-Its own methods run on objects that have no server behind them.
+They call Patroni's real methods on objects that have no server behind them.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""The cluster as Patroni and PostgreSQL see it, at rest."""
+"""Test the state of an idle cluster as Patroni and PostgreSQL report it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Who gets into PostgreSQL on the pod's own address: the application, by TLS alone.
+"""Test that the application can log in to PostgreSQL at the pod's address, over TLS only.
 
-Everybody else, here and by HAProxy: tests/security (test_passwords.py, test_superuser.py,
-test_internal_roles.py); older versions of TLS: tests/security/test_protocols.py.
+Other roles, here and through HAProxy, are tested in tests/security (test_passwords.py,
+test_superuser.py, test_internal_roles.py), and older TLS versions in its test_protocols.py.
 """
 
 from __future__ import annotations

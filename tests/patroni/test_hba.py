@@ -1,4 +1,4 @@
-"""pg_hba.conf as PostgreSQL read it: every line on every node."""
+"""Test every rule of pg_hba.conf as PostgreSQL parsed it, on every node."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a thief of Patroni's etcd password can make PostgreSQL do by writing ``/config``.
+"""Test what an attacker with Patroni's etcd password can make PostgreSQL do through ``/config``.
 
-Patroni's own code merges his configuration with the local one, inside the container; nothing is
-written to etcd.
+Patroni's own code merges the hostile configuration with the local one, inside the container.
+Nothing is written to etcd.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def attacked(topology: Topology) -> dict[str, Any]:
 
 @pytest.mark.parametrize("name", PARAMETERS)
 def test_parameter_is_pinned(honest: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
-    """No command, no library, no door of PostgreSQL is chosen by etcd."""
+    """No command, no library, no listener of PostgreSQL is chosen by etcd."""
     found = attacked["postgresql"]["parameters"][name]
     assert found == honest["postgresql"]["parameters"][name] != EVIL
 

@@ -1,4 +1,4 @@
-"""docker/extension/probe.c leaves the monitor's logins out of the log, and nobody else's."""
+"""Test that docker/extension/probe.c keeps only the monitor's logins out of the log."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""docker/overrides against the Patroni of the image."""
+"""Test docker/overrides against the Patroni version of the image."""
 
 import re
 from pathlib import Path

@@ -1,7 +1,7 @@
-"""The REST guard (8008): what each certificate of the plane ``rest`` may ask.
+"""Test which requests the REST guard (8008) allows to each certificate of the ``rest`` plane.
 
-Whom TLS refuses there: tests/security/test_certificates.py; who has a certificate and not the
-right password: tests/security/test_rest_endpoints.py.
+TLS refusals are tested in tests/security/test_certificates.py, and a certificate without the right
+password in tests/security/test_rest_endpoints.py.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The REST guard (8008) against those who connect and say nothing."""
+"""Test that the REST guard (8008) closes idle connections and is not blocked by them."""
 
 from __future__ import annotations
 

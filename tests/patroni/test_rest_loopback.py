@@ -1,4 +1,4 @@
-"""Patroni's own REST door, on loopback behind the guard."""
+"""Test Patroni's own REST listener, on loopback behind the guard."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TLS_ENDED = (55, 56)
 def test_loopback_takes_the_node_s_certificate(
     container: Containers, topology: Topology, node: str
 ) -> None:
-    """Patroni's own door answers inside the pod: what follows is refused for its own reason."""
+    """Patroni's own listener answers inside the pod: what follows is refused for its own reason."""
     port = topology.settings.patroni_rest_port
     assert container(node).run(f"{CURL} {KEYS} https://localhost:{port}/health").rc == 0
 

@@ -1,7 +1,6 @@
-"""Roles and grants of PostgreSQL: the least for each, and what PgBouncer may look up.
+"""Test that PostgreSQL's roles have least privilege, and what PgBouncer may look up.
 
-What each role is refused when it tries: tests/security (test_internal_rights.py,
-test_application_sql.py).
+Forbidden statements are tried in tests/security (test_internal_rights.py, test_application_sql.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""PostgreSQL's settings on every node: what protects, pinned where etcd cannot reach."""
+"""Test that PostgreSQL's protective settings are pinned on every node, out of etcd's reach."""
 
 from __future__ import annotations
 

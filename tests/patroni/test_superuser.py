@@ -1,4 +1,4 @@
-"""The superuser: from inside its container only, with the proof that each way asks."""
+"""Test that the superuser logs in only from its container, with the credentials each path needs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Random sessions, played step by step at a pooled entry and at PostgreSQL's own.
+"""Play random sessions step by step through the pooler and directly on PostgreSQL.
 
-The direct twin of a client loses only what the pooled one was told it lost. State that is dropped
-in silence, or that passes to another client, thus shows as a different answer.
+A client's direct twin loses only the state that the pooled client was told it lost. State that is
+dropped silently, or that leaks to another client, thus shows as a different answer.
 """
 
 import random

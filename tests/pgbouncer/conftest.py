@@ -1,4 +1,4 @@
-"""The poolers, one by one, as an application meets them, and their consoles."""
+"""Fixtures that connect to each pooler as an application does, and to its console."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Who enters by a pooler, and with what proof.
+"""Test who can log in through a pooler, and with which credentials.
 
-Everybody else's password, clear text, older versions, other authorities: tests/security
-(test_passwords.py, test_clear_text.py, test_protocols.py, test_servers.py).
+Other accounts' passwords, clear text, older versions and other authorities are tested in
+tests/security (test_passwords.py, test_clear_text.py, test_protocols.py, test_servers.py).
 """
 
 from __future__ import annotations

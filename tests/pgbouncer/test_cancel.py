@@ -1,4 +1,4 @@
-"""Cancelling a statement through a pooler, which knows how to ask for it in clear only.
+"""Test cancelling a statement through PgBouncer, which sends cancel requests only in clear text.
 
 Its pod's packet filter stops that request, and docker/pod/cancels.py sends it on under TLS.
 CANCEL_REQUESTS=strict is shown in tests/security/test_cancel.py.

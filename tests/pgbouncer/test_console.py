@@ -1,6 +1,6 @@
-"""The poolers' consoles: who gives orders, who only looks.
+"""Test which accounts can administer a pooler's console and which can only read it.
 
-Who does not enter at all: tests/security/test_passwords.py.
+Accounts that cannot log in at all are tested in tests/security/test_passwords.py.
 """
 
 from __future__ import annotations

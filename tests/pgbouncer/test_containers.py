@@ -1,6 +1,6 @@
-"""The inside of the poolers: what a break-in would find there, and whom it would reach.
+"""Test what an intruder would find inside a pooler's container and could reach from it.
 
-What all containers are like: tests/security/test_containers.py.
+The checks common to all containers are in tests/security/test_containers.py.
 """
 
 from __future__ import annotations

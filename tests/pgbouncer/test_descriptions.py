@@ -1,4 +1,7 @@
-"""No value is read or written with a stale description (docker/extension/statements.c)."""
+"""Test that no value is read or written with a stale statement description.
+
+The protection is in docker/extension/statements.c.
+"""
 
 import contextlib
 import struct

@@ -1,4 +1,4 @@
-"""Through the pooler: PostgreSQL's answer, or an error or a warning, never another answer."""
+"""Test that the pooler gives PostgreSQL's answer, an error or a warning, never another answer."""
 
 import contextlib
 import secrets

@@ -1,4 +1,4 @@
-"""The lookup of passwords in PostgreSQL: nothing that a client says bends it."""
+"""Test that a client cannot influence PgBouncer's password lookup in PostgreSQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a pooler does with connections: lends servers by transaction, with its own proof."""
+"""Test that a pooler pools by transaction and authenticates to servers with its own certificate."""
 
 from __future__ import annotations
 

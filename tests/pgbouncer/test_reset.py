@@ -1,6 +1,7 @@
-"""PostgreSQL resets a pooled session itself (docker/extension/reset.c), however a transaction ends.
+"""Test that PostgreSQL resets a pooled session however a transaction ends.
 
-The pooler lends the connection released last, so two clients that take turns share one process.
+The reset is in docker/extension/reset.c. The pooler reuses the connection released last, so two
+clients that take turns share one backend.
 """
 
 from __future__ import annotations

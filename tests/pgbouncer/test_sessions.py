@@ -1,4 +1,4 @@
-"""What a client leaves behind: nothing for the next one, everything for itself in a session."""
+"""Test that a client's state never reaches the next client, and persists in session mode."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings that drivers send with the first packet: honoured like SET, or refused aloud."""
+"""Test that startup parameters are applied like SET, or refused with an error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HAProxy's administration page, or the supervision's; the node's own name verified."""
+"""Request HAProxy's administration page or the monitoring page, verifying the node's name."""
 
 from __future__ import annotations
 

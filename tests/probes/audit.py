@@ -1,4 +1,4 @@
-"""The audit of a cluster that a test has changed."""
+"""Assert that the audit of a cluster is still clean after a test has changed it."""
 
 from unittest import mock
 

@@ -1,4 +1,4 @@
-"""Cancelling a statement, as a driver does when its user gives up."""
+"""Cancel a running statement as a driver does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ways to ask etcd: as its users, by the JSON gateway."""
+"""Call etcd as each of its users, through the JSON gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a load balancer counts at its entrances, by its own socket."""
+"""Read a load balancer's frontend counters from its stats socket."""
 
 from __future__ import annotations
 

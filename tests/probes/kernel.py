@@ -1,6 +1,6 @@
-"""What the kernel says inside a container: its processes, its files, its sockets.
+"""Read a container's processes, files and sockets from the kernel.
 
-The audit has readers of its own (citadelle.audit): these tests are another witness than it.
+The audit has its own readers (citadelle.audit); these give the tests an independent check.
 """
 
 from __future__ import annotations

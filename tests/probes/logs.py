@@ -1,4 +1,4 @@
-"""What a container wrote down."""
+"""Read a container's log, or wait for a line in it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def since(topology: Topology, container: str, start: datetime) -> list[str]:
 
 
 def wait(topology: Topology, containers: Iterable[str], start: datetime, *needles: str) -> str:
-    """Wait for a line of one of these containers, written since then, that holds all the needles.
+    """Wait for a line of one of these containers, written since then, that holds all the strings.
 
     Raises:
         CitadelleError: when there is none.

@@ -1,7 +1,7 @@
-"""Certificates that nobody issued, made for one connection of a test by the cluster's authorities.
+"""Forge certificates with the cluster's authorities, each for one test connection.
 
-An authority signs with its key on the operator's disk. The made key is never on a disk: with some
-of these names, it would open.
+An authority signs with its key on the operator's disk. The new key is never written to disk,
+because some of these names would grant real access.
 """
 
 from __future__ import annotations

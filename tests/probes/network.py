@@ -1,4 +1,4 @@
-"""Whom a container reaches, and the ports that it might."""
+"""List the cluster's listeners and check which of them a container can reach."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def reached(topology: Topology, container: str, places: Iterable[Place]) -> set[
 
 
 def listeners(topology: Topology, *kinds: str) -> set[Place]:
-    """Return every door of some kinds of nodes: ``etcd``, ``pg``, ``haproxy``, ``pgbouncer``."""
+    """Return the listeners of some node kinds: ``etcd``, ``pg``, ``haproxy``, ``pgbouncer``."""
     chosen = [listener for listener in LISTENERS if listener.kind in kinds]
     return {(place.host, place.port) for listener in chosen for place in listener.places(topology)}
 

@@ -1,6 +1,6 @@
-"""PostgreSQL from both sides: a client's first packets, a superuser's own session in a container.
+"""Send a client's first packets to PostgreSQL, or open a superuser session in a container.
 
-Made without the package's own constants (citadelle.lab): these tests judge it.
+This module avoids the package's own constants (citadelle.lab), since the tests check the package.
 """
 
 from __future__ import annotations

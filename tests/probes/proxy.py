@@ -1,4 +1,4 @@
-"""PROXY protocol headers, true and forged (HAProxy, doc/proxy-protocol.txt, 2.2: version 2)."""
+"""Build valid and forged PROXY v2 headers (HAProxy, doc/proxy-protocol.txt, 2.2)."""
 
 from __future__ import annotations
 

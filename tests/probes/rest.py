@@ -1,4 +1,4 @@
-"""Patroni's REST API, asked as whoever shows a certificate of the plane ``rest``."""
+"""Call Patroni's REST API with a chosen certificate of the ``rest`` plane."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The SQLSTATE of a connection that is refused: libpq keeps it to itself, its trace shows it."""
+"""Get the SQLSTATE of a refused connection from libpq's trace, since libpq does not expose it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ERROR = re.compile(r'\tErrorResponse\t.* C "(?P<code>\w{5})" M "(?P<words>.*?)" 
 
 @dataclass(frozen=True)
 class Answer:
-    """What a door said: a code of its protocol, and its own words."""
+    """What a listener said: a code of its protocol, and its own words."""
 
     code: str
     words: str = ""

@@ -1,4 +1,4 @@
-"""A port from a client's side: bytes in clear or inside TLS, handshakes, and what comes back."""
+"""Probe a port as a client: send bytes in clear text or over TLS, and report the response."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.probes import postgres
 T = TypeVar("T")
 R = TypeVar("R")
 
-# A refusal comes in milliseconds; a door that neither answers nor closes for this long is open.
+# A refusal comes in milliseconds; a listener that neither answers nor closes for this long is open.
 ANSWER_SECONDS = 4.0
 # How long a counter-proof listens before it says that no refusal came: milliseconds are enough for
-# one, a second on a busy machine. No door cuts who says nothing in less than five.
+# one, a second on a busy machine. No listener cuts who says nothing in less than five.
 SILENCE_SECONDS = 2.0
 
 
 def named(name: str) -> Listener:
-    """Return a door of the table."""
+    """Return a listener of the table."""
     (found,) = [listener for listener in LISTENERS if listener.name == name]
     return found
 

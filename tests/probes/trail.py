@@ -1,4 +1,4 @@
-"""The audit trail, as the operator's command reads it."""
+"""Read the audit trail through the operator's command."""
 
 from __future__ import annotations
 

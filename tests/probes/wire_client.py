@@ -1,4 +1,7 @@
-"""A client that chooses each message (PostgreSQL manual, 53.7): libpq always sends a Describe."""
+"""A PostgreSQL client that sends chosen protocol messages (PostgreSQL manual, 53.7).
+
+libpq cannot be used for this, because it always sends a Describe.
+"""
 
 import base64
 import hashlib

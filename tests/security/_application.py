@@ -1,4 +1,4 @@
-"""Statements that an application in the wrong hands would try, and what refuses each of them.
+"""Statements that a compromised application would try, and the error that refuses each.
 
 A statement maps to the SQLSTATE of its refusal (PostgreSQL manual, appendix A). ``{app}``,
 ``{postgres}``, ``{replicator}`` and so on stand for the users of .env, ``{database}`` for the

@@ -1,7 +1,7 @@
-"""What a role could do if it were in: statements run as that role, one by one, each undone.
+"""Check a role's privileges by running statements as that role, rolling back each one.
 
-The superuser's own session takes the role's place (SET SESSION AUTHORIZATION): no door is needed,
-and what is judged is the role's rights alone.
+A superuser session assumes the role (SET SESSION AUTHORIZATION), so no login is needed and only the
+role's privileges are tested.
 """
 
 from __future__ import annotations

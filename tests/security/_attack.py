@@ -29,16 +29,17 @@ CANCEL_REQUEST = struct.pack("!IIII", 16, 80877102, 1, 1)
 # after ten).
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
-# A connection that lasts less was refused, at the latest when a busy door came to it; more, it took
-# a place. No door lets go of a place in less than 5 s.
+# A connection that lasts less was refused, at the latest when a busy listener came to it; one
+# that lasts longer took a slot. No listener frees a slot in less than 5 s.
 HELD_SECONDS = 4.0
 # Between two looks at what the kernel has open.
 LOOK_SECONDS = 0.5
 # Its name for a connection that neither side has closed (include/net/tcp_states.h).
 ESTABLISHED = "01"
-# Connections per second and target. All at once, they would overflow the door's queue (listen(2)):
-# the attacker would believe open what the door only sees, and times, many seconds later. And he
-# shares two cores with thirty doors: at twice this pace, it is he who keeps honest clients waiting.
+# Connections per second and target. All at once, they would overflow the listener's queue
+# (listen(2)): the attacker would count as open what the listener only sees, and times, many seconds
+# later. The attacker also shares two cores with thirty listeners: at twice this pace, its own CPU
+# use would keep legitimate clients waiting.
 PACE = 200
 # Rounds of a client that comes back each time it is cut.
 ROUNDS = 20
@@ -51,7 +52,7 @@ def startup(user: str, database: str) -> bytes:
 
 
 async def guess(user: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Try passwords in a row, each for the first time, until the door hangs up."""
+    """Try passwords in a row, each for the first time, until the listener hangs up."""
     await writer.start_tls(TLS)
     answer = b"none yet"
     while answer:
@@ -125,7 +126,7 @@ class Flood:
         return tried
 
     async def door(self, target: dict[str, Any]) -> int:
-        """Attack one door; return how often it was tried."""
+        """Attack one listener; return how often it was tried."""
         return sum(await asyncio.gather(*(self.slot(target, n) for n in range(target["count"]))))
 
 
@@ -155,7 +156,7 @@ class Look:
 def looking() -> Iterator[dict[str, Look]]:
     """Look meanwhile at which connections are open, by the kernel's own list of them.
 
-    The event loop, with thousands to serve on a busy machine, learns seconds late that a door
+    The event loop, with thousands to serve on a busy machine, learns seconds late that a listener
     opened or closed: by its clock, places that were held had not been (seen in CI).
     """
     looks: dict[str, Look] = {}
@@ -183,7 +184,7 @@ def looking() -> Iterator[dict[str, Look]]:
 def granted(
     target: dict[str, Any], looks: dict[str, Look], silent: dict[str, float]
 ) -> dict[str, Any]:
-    """Return how many places a door gave at once, and the longest that a silent client kept.
+    """Return how many places a listener gave at once, and the longest that a silent client kept.
 
     ``given`` also counts those that may have been held for as long: nobody looked all the time.
     """

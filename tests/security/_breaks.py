@@ -1,4 +1,4 @@
-"""Ways to break a promise of the copy, each with the control that must notice, and its repair."""
+"""Ways to break a guarantee on the cluster's copy, each with its audit control and its repair."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An application on a machine of its own: a container with a chosen address on `front`."""
+"""Simulate an application on another machine: a container with a chosen address on `front`."""
 
 from __future__ import annotations
 

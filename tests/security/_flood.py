@@ -1,4 +1,4 @@
-"""A flood from one address, and honest writers at the same time."""
+"""Flood the cluster from one address while legitimate clients write."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ from tests.confined import Confined
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 
 SCRIPT = Path(__file__).with_name("_attack.py")
-# How an attacker speaks, and for how many seconds. To these a door answers by closing at once: he
-# comes back without a rest.
+# How an attacker speaks, and for how many seconds. To these a listener answers by closing at once:
+# he comes back without a rest.
 BRIEF = {"inintelligible": 8, "annulation": 8}
-# With the others he holds his place, for longer than each door's patience (10 s).
+# With the others he holds his place, for longer than each listener's patience (10 s).
 MODES = {"muet": 17, "tls-inachevé": 17, "sans-mot-de-passe": 20} | BRIEF
 # Wrong passwords in a row at the administration page, by so many connections.
 GUESSING, GUESSERS = "mauvais-mot-de-passe", 8
 SECONDS = MODES | {GUESSING: 7}
-# Thousands of TLS handshakes would exhaust the attacker, not the door. At those of nodes they are
-# refused at once, for want of a certificate.
+# Thousands of TLS handshakes would exhaust the attacker, not the listener. At those of nodes they
+# are refused at once, for want of a certificate.
 HANDSHAKES, REFUSED_HANDSHAKES = 100, 20
-# Who floods the doors of nodes comes back when he is cut, after this rest: a flood that ends by
+# Who floods the listeners of nodes comes back when he is cut, after this rest: a flood that ends by
 # itself would let a cluster recover that had been stopped.
 REST_SECONDS = 3.0
 # The first attacker's address, past the nodes' and what the engine gives by itself. Each way has
@@ -51,7 +51,7 @@ END_SECONDS = 30.0
 
 @dataclass(frozen=True)
 class Listener:
-    """One door under attack: how many connections are tried, and how many one address gets."""
+    """One listener under attack: how many connections are tried, and how many one address gets."""
 
     name: str
     node: str
@@ -63,7 +63,7 @@ class Listener:
 
 
 def listeners(topology: Topology) -> list[Listener]:
-    """Return every door of applications, then of nodes; each is tried well past its limit."""
+    """Return every listener of applications, then of nodes; each is tried well past its limit."""
     return [*_published(topology), *_inner(topology)]
 
 
@@ -102,7 +102,7 @@ def _inner(topology: Topology) -> list[Listener]:
 
 
 def attack(cluster: Cluster, mode: str, only: str = "") -> dict[str, dict[str, Any]]:
-    """Flood every door, or ``only`` one, from one address a network; return what each granted."""
+    """Flood every listener, or ``only`` one, from one address a network; return the grants."""
     targets: dict[str, list[dict[str, Any]]] = {}
     for listener in listeners(cluster.topology):
         if only in ("", listener.name):
@@ -149,7 +149,7 @@ def queries(cluster: Cluster, balancer: str, seconds: float) -> float:
 
 
 def _target(topology: Topology, mode: str, listener: Listener) -> dict[str, Any]:
-    """Return one door as the attacker's orders describe it."""
+    """Return one listener as the attacker's orders describe it."""
     inner = listener.network != "front"
     handshakes = REFUSED_HANDSHAKES if inner else HANDSHAKES
     again = 0.0 if mode in BRIEF else None

@@ -1,7 +1,7 @@
-"""Every password of .env, every door that asks for one, and what the door says.
+"""Try the passwords of .env on the listeners that ask for one, and return the answers.
 
-A door's answer carries a SQLSTATE (PostgreSQL, PgBouncer), an HTTP status (Patroni's REST API,
-HAProxy's page), or that status and etcd's own words.
+An answer carries a SQLSTATE (PostgreSQL, PgBouncer), an HTTP status (Patroni's REST API, HAProxy's
+page), or that status and etcd's error message.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ LISTENERS = (
 
 
 def place(cluster: Cluster, listener: Listener) -> dict[str, object]:
-    """Return libpq's parameters for one door of PostgreSQL or PgBouncer, the application's login.
+    """Return libpq's parameters to log the application in at a PostgreSQL or PgBouncer listener.
 
     A console is a database of PgBouncer's own; a pod is its own address, past HAProxy.
     """
@@ -99,7 +99,7 @@ def place(cluster: Cluster, listener: Listener) -> dict[str, object]:
 
 
 def knock(cluster: Cluster, listener: Listener, user: str, password: str) -> Answer:
-    """Show a user and a password at a door and return what it says."""
+    """Show a user and a password at a listener and return what it says."""
     pair = (user, password)
     others: dict[str, Callable[[], Answer]] = {
         "etcd": lambda: _etcd(cluster, listener.node, pair),

@@ -1,4 +1,4 @@
-"""The doors of the cluster and the certificates of its inventory: what the matrices are made of."""
+"""The cluster's listeners and certificates, from which the test matrices are built."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit import factory
 
 # Names, planes and usages depend on no setting: the matrix exists before any .env.
 CERTIFICATES = certificates(factory.topology())
-# The doors that answer the operator's machine; the others only know certain addresses.
+# The listeners that answer the operator's machine; the others only know certain addresses.
 OPEN = tuple(listener for listener in LISTENERS if listener.sources is None)
 # These write no alert for a wrong usage as OpenSSL does, and a word to HTTP in clear.
 IN_GO = (Role.ETCD, Role.METRICS, Role.DISK, Role.WATCH)
@@ -32,13 +32,13 @@ def named(value: object) -> str | None:
 
 
 def every(listeners: Callable[[Listener], bool]) -> pytest.MarkDecorator:
-    """Run a test at each open door of this kind."""
+    """Run a test at each open listener of this kind."""
     chosen = [listener for listener in OPEN if listeners(listener)]
     return pytest.mark.parametrize("listener", chosen, ids=named)
 
 
 def context(home: Home, listener: Listener, shown: Path | None = None) -> ssl.SSLContext:
-    """Return a context that trusts the door's authority and shows any certificate.
+    """Return a context that trusts the listener's authority and shows any certificate.
 
     ``shown`` is the path of a certificate and its key, without suffix.
     """

@@ -1,4 +1,4 @@
-"""Certificates at a door, each right but for one thing (tests/probes/minted.py makes them)."""
+"""Certificates that a listener would accept but for one defect (made by tests/probes/minted.py)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DAY = timedelta(days=1)
 
 
 def served(topology: Topology, listener: Listener) -> Certificate:
-    """Return a certificate that passes the door's handshake."""
+    """Return a certificate that passes the listener's handshake."""
     return next(c for c in reversed(certificates(topology)) if listener.passes(c))
 
 
@@ -49,7 +49,7 @@ def _early(spec: Certificate, issuer: Pair) -> Pair:
     return leaf(spec, issuer, Validity(now + DAY, now + 2 * DAY))
 
 
-# What is wrong, and how it is made from a certificate that the door serves and its authority.
+# What is wrong, and how it is made from a certificate that the listener serves and its authority.
 FAULTS: dict[str, Callable[[Certificate, Pair], Pair]] = {
     "self-signed": lambda _, issuer: _foreign(issuer),
     "unknown authority of the same name": lambda spec, issuer: leaf(spec, _foreign(issuer)),
@@ -61,5 +61,5 @@ FAULTS: dict[str, Callable[[Certificate, Pair], Pair]] = {
 
 
 def shown(home: Home, listener: Listener, pair: Pair) -> ssl.SSLContext:
-    """Return a context that shows a certificate at a door."""
+    """Return a context that shows a certificate at a listener."""
     return minted.context(home, listener.server_plane, pair)

@@ -1,4 +1,4 @@
-"""Which doors of the cluster answer a machine beside its own; run there (standard library only)."""
+"""Find which listeners answer a neighbouring machine; this runs there (standard library only)."""
 
 import json
 import socket
@@ -12,7 +12,7 @@ TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
 def serves(host: str, port: int, https: bool) -> str:  # a row of the orders
-    """Return what a door says to a client that begins as it should."""
+    """Return what a listener says to a client that begins as it should."""
     try:
         with socket.create_connection((host, port), 3) as raw:
             if https:

@@ -1,4 +1,4 @@
-"""One statement from one address (standard input: orders as JSON); run by Patroni's Python."""
+"""Run one statement from one address, in Patroni's Python; standard input holds JSON orders."""
 
 import json
 import sys

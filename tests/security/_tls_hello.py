@@ -1,4 +1,4 @@
-"""A ClientHello by hand: no TLS library of today offers what is refused here.
+"""Build a raw ClientHello, since no current TLS library offers what the cluster must refuse.
 
 RFC 8446, 4.1.2 (ClientHello) and 4.2.1 (supported_versions); numbers from the IANA registry
 "TLS Parameters".

@@ -1,4 +1,4 @@
-"""A load balancer's stolen tunnel key, used as HAProxy uses it, with a PROXY header of one's own.
+"""Connect with a load balancer's stolen tunnel key, as HAProxy does, and a chosen PROXY header.
 
 libpq does the inner TLS and the password; a relay of this process does the outer one.
 """

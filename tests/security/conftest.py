@@ -1,4 +1,4 @@
-"""A copy of the cluster that these tests may flood, change and break; its wire was watched."""
+"""A copy of the cluster, with captured traffic, that these tests may flood, change and break."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""HAProxy's administration page shows and does nothing: with the right password, whatever is said.
+"""Test that no request to HAProxy's administration page changes state, even with the password.
 
-Its form (``stats admin``) takes servers out of service; here it does not exist, and the stats
-socket shows that no server's state moved.
+HAProxy's form (``stats admin``) can take servers out of service. It is disabled here, and the stats
+socket confirms that no server's state changed.
 """
 
 from __future__ import annotations

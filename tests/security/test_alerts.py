@@ -1,4 +1,4 @@
-"""A fault wakes somebody: from Prometheus to a mailbox and a webhook outside the cluster."""
+"""Test that an alert goes from Prometheus to a mailbox and a webhook outside the cluster."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The application's role in the wrong hands (an SQL injection, a stolen password): SQL alone.
+"""Test what SQL can do under a compromised application role (SQL injection, stolen password).
 
-It owns its data; it must get neither the machine, nor another role, nor what the cluster is made
-of. Every statement of _application.py is refused, and with the SQLSTATE that is written there.
+The role owns its data, but must not reach the machine, another role or the cluster's internals.
+Every statement of _application.py must be refused with the SQLSTATE given there.
 """
 
 from __future__ import annotations

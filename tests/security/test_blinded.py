@@ -1,4 +1,4 @@
-"""A supervision that cannot see says so: what it last saw is never shown as if it were now."""
+"""Test that monitoring reports when it cannot collect, and never shows stale data as current."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Code that the application leaves in the way of those who have more rights than it has.
+"""Test that code planted by the application never runs with a more privileged role's rights.
 
-A function runs with the rights of whoever calls it, often without knowing: an operator of
-``public`` that fits better than the system's, a schema that bears the role's name, an index. Each
-trap lets the application pass and stops anybody else: a way in shows as an error, « piège ».
+A function runs with the rights of its caller, who may call it unknowingly: through an operator in
+``public`` that matches better than the system's, a schema named after the role, or an index. Each
+trap lets the application pass and raises the error « piège » for any other role.
 """
 
 from __future__ import annotations

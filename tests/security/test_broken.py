@@ -1,4 +1,4 @@
-"""A control that cannot fail proves nothing: the copy is broken, and its control must see it."""
+"""Test that audit controls can fail: break the cluster's copy and expect the control to notice."""
 
 from __future__ import annotations
 

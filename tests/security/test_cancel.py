@@ -1,4 +1,4 @@
-"""CANCEL_REQUESTS=strict: no word in clear from a client, not even to cancel."""
+"""Test that CANCEL_REQUESTS=strict serves cancel requests only over TLS."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Every certificate of the inventory at every door that is not its own.
+"""Test every certificate of the inventory on every listener that it is not meant for.
 
-Whoever steals a component's key gets that component's own conversations, and no other. TLS
-refuses with an alert; the alert is part of the fact, so that a refusal for another reason (a
-dead port, an expired certificate) does not pass for the right one.
+A stolen key must give access to that component's connections only. The tests check the TLS alert
+too, so that a refusal for another reason (a dead port, an expired certificate) does not pass.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What each door says to who speaks in clear: nothing of use, and no longer than it must."""
+"""Test that each listener reveals nothing to a clear-text client and disconnects it promptly."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ DIRECT = [(d, what) for d in OPEN for what in CLEAR if (d.guard, what) != WAITED
 
 
 def _answer(place: Place, payload: bytes, seconds: float) -> tuple[bytes, bool]:
-    """Send bytes in clear; return all that is answered, and whether the door then closed.
+    """Send bytes in clear; return all that is answered, and whether the listener then closed.
 
     A reset closes too, and may come before the connection is seen to be open.
     """

@@ -1,6 +1,6 @@
-"""A line of pg_hba.conf for one client network: it is let in, its neighbour is not.
+"""Test that a pg_hba.conf rule for one client network admits it and not its neighbour.
 
-Through HAProxy, with TLS end to end: PostgreSQL must see each client's own address for this.
+Clients go through HAProxy with end-to-end TLS, so PostgreSQL must see each one's own address.
 """
 
 from __future__ import annotations

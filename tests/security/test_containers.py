@@ -1,9 +1,8 @@
-"""The running containers: each control of the audit, and another witness than the audit.
+"""Test the running containers, with the audit's controls and then independently of the audit.
 
-What each rule refuses is shown on doctored descriptions, in
-tests/unit/audit/test_containers.py. The audit judges by its own table
-(citadelle/audit/controls/rights.py) and with its own readers; the second half of this file uses
-neither, and says again, on purpose, what each container may be.
+tests/unit/audit/test_containers.py shows what each rule refuses, on altered descriptions. The audit
+uses its own table (citadelle/audit/controls/rights.py) and its own readers. The second half of this
+file uses neither, and deliberately restates what each container is allowed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The audit's controls on the running cluster: each holds, or its deviation was accepted.
+"""Test that each audit control passes on the running cluster, or has an accepted deviation.
 
 Those of the containers and of the secrets have their own files (test_containers.py,
 test_secrets.py), where no deviation is known.

@@ -1,4 +1,4 @@
-"""Names in etcd's certificates: on its gRPC side a client's CN is a login without password.
+"""Test the names in etcd's certificates: over gRPC, a client's CN logs in without a password.
 
 A certificate of its client authority with CN=root *would be* root. The defence is that none is
 ever issued, and that no other authority is believed.

@@ -1,7 +1,7 @@
-"""etcd's user ``patroni`` in the wrong hands, certificate and password: its prefix, nothing else.
+"""Test that the stolen certificate and password of etcd's ``patroni`` user open only its prefix.
 
-tests/etcd/test_rights.py holds the plain attempts; these are the ones at the edges of the range,
-inside transactions, by watches, and every administrative call of the API that is not there.
+tests/etcd/test_rights.py has the simple attempts. This module tries the edges of the key range,
+transactions, watches and the remaining administrative calls of the API.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A flood of idle or malformed connections on every port at once, from one address a network."""
+"""Test a flood of idle or malformed connections on all ports, from one address per network."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from citadelle.model.topology import Topology
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 from tests.security import _flood
 
-# By the name of the way of attacking: what each door granted, and the honest writers.
+# By the name of the way of attacking: what each listener granted, and the honest writers.
 Attacked = Callable[[str], tuple[dict[str, Any], list[_flood.Writer]]]
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -30,7 +30,7 @@ LISTENERS = [
 ]
 # etcd before 3.5.33 waits for ever for a handshake that does not end (GHSA-6vch-q96h-7gc3, LI-07).
 PATIENT = [f"{service}@{node}" for service in ("etcd-client", "etcd-peer") for node in ETCD]
-# Doors with a count of their own: 5000 and 5001 share one. The poolers' has its own test.
+# Listeners with a count of their own: 5000 and 5001 share one. The poolers' has its own test.
 ALONE = [
     listener
     for listener in (*LISTENERS, *PATIENT)
@@ -40,7 +40,7 @@ ALONE = [
 HOLDING = [mode for mode in _flood.MODES if mode not in _flood.BRIEF]
 # What an honest client may wait for one write while two cores also serve the flood.
 GAP_SECONDS = 3.0
-# The patience of each door (inspect-delay 5 s; PostgreSQL's authentication_timeout, PgBouncer's
+# The patience of each listener (inspect-delay 5 s; PostgreSQL's authentication_timeout, PgBouncer's
 # client_login_timeout and the page's client timeout, 10 s), plus half as much: its clock starts
 # when it has read the last word, and two cores serve the whole flood.
 CUT_SECONDS = 15.0
@@ -54,7 +54,7 @@ LOGGED = 80
 
 @pytest.fixture(scope="module")
 def attacked(copy: Cluster) -> Attacked:
-    """Attack in one way, every door at once, honest writers beside it; once for each way."""
+    """Attack in one way, every listener at once, honest writers beside it; once for each way."""
     return cache(lambda mode: _flood.under_load(copy, mode))
 
 
@@ -96,7 +96,7 @@ def test_one_address_gets_its_share_of_a_load_balancer(
 def test_one_address_gets_its_share_of_a_door(
     attacked: Attacked, copy: Cluster, mode: str, listener: str
 ) -> None:
-    """The same at every other door: nodes and other clients find a place."""
+    """The same at every other listener: nodes and other clients find a place."""
     report, _ = attacked(mode)
     (limit,) = [d.limit for d in _flood.listeners(copy.topology) if d.name == listener]
 

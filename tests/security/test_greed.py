@@ -1,4 +1,4 @@
-"""An application that takes all it can get of what belongs to all: the others go on."""
+"""Test that other applications keep working when one exhausts shared memory or locks."""
 
 from __future__ import annotations
 

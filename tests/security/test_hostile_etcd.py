@@ -1,4 +1,4 @@
-"""Whoever writes Patroni's keys in etcd: the pods read them, and do nothing that they say."""
+"""Test that the pods do not obey hostile values written to Patroni's keys in etcd."""
 
 from __future__ import annotations
 

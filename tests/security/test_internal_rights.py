@@ -1,6 +1,6 @@
-"""What the cluster's own roles could do if a thief were in as one of them: nothing more.
+"""Test that an attacker logged in as an internal role can do no more than that role's job.
 
-Least privilege is the second lock, behind the doors of test_internal_roles.py.
+Least privilege is the second defence, after the login rules of test_internal_roles.py.
 """
 
 from __future__ import annotations

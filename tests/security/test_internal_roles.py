@@ -1,7 +1,7 @@
-"""The cluster's own roles: replication, rewind, PgBouncer's lookup, with all their proofs stolen.
+"""Test logins as the replication, rewind and PgBouncer lookup roles with stolen credentials.
 
-Each has a password, a certificate and an address; here the thief has the first two and tries
-from where he is. What a role could do once in is in test_internal_rights.py.
+Each role needs a password, a certificate and a source address. Here the attacker has the first two
+and connects from elsewhere. test_internal_rights.py tests what a role can do once logged in.
 """
 
 from __future__ import annotations

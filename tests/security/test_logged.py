@@ -1,7 +1,7 @@
-"""Every kind of refusal by TLS is in the log of whoever refused, with the source's address.
+"""Test that each kind of TLS refusal is logged by the refusing component, with the source address.
 
-The port of the source is looked for too where it reaches the defender (nobody renews it on the
-way): the line is then about this very connection, and no other.
+Where the source port reaches that component unchanged, the tests look for it too, which ties the
+log line to this very connection.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.probes.postgres import startup
 from tests.security import _matrix, _minted, _tls_hello
 from tests.security._matrix import OPEN, every, named
 
-# An authority that no door knows for clients, and one of its certificates.
+# An authority that no listener knows for clients, and one of its certificates.
 STRANGER = ("server", "pg1")
 OPENSSL_LISTENER = {
     "old version": "SSL handshake failure (error:0A000102:SSL routines::unsupported protocol)",

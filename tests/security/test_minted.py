@@ -1,4 +1,4 @@
-"""Certificates that only differ by one thing from one that is served: that thing decides.
+"""Test that a certificate is refused for a single difference from one that is accepted.
 
 Revoked certificates are not here, on purpose: no component of this cluster reads a revocation
 list, none is produced, and nothing pretends otherwise. The answer to a stolen key is the short

@@ -1,7 +1,7 @@
-"""Published on loopback, the cluster serves this machine only (BIND_ADDRESS).
+"""Test that a cluster published on loopback (BIND_ADDRESS) serves only this machine.
 
-A neighbour who takes this machine for a router reaches the containers' own addresses when the
-engine lets him through (20.10 does, newer ones may not): their services must turn him away.
+A neighbour that uses this machine as a router reaches the containers' own addresses if the engine
+forwards its packets (20.10 does, newer ones may not), so the services must refuse it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The audit's questions on roles and code: silent about ordinary use, not about what is none.
+"""Test that the audit's queries on roles and code ignore ordinary use and report anything more.
 
-Both happen on the running cluster, in a transaction that is undone: the question is put within it.
+Each case is set up on the running cluster and queried within a transaction that is rolled back.
 """
 
 from __future__ import annotations

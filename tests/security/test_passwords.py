@@ -1,7 +1,7 @@
-"""Each password of .env opens its own doors and no other: every password at every door.
+"""Try every password of .env on every listener: each must work only where it is meant to.
 
 A password that leaks from one place (an application's configuration, a backup script, a pooler)
-must be worth that place alone.
+must give access to nothing else.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.security._logins import ACCOUNTS, LISTENERS, Listener
 
 pytestmark = pytest.mark.essential
 
-# What each door says to a user that it does not know or does not let in: code, then words.
+# What each listener says to a user that it does not know or does not let in: code, then words.
 STRANGER = {
     "rw": f"{NOT_ALLOWED} pg_hba.conf rejects",
     "ro": f"{NOT_ALLOWED} pg_hba.conf rejects",
@@ -51,7 +51,7 @@ def _name(listener: Listener) -> str:
 
 
 def _rows(*, own: bool) -> list[object]:
-    """Return each account at each door, those that are its own or all the others.
+    """Return each account at each listener, those that are its own or all the others.
 
     The REST API's own pair is judged further down (test_patroni_knows_its_password).
     """
@@ -64,7 +64,7 @@ def _rows(*, own: bool) -> list[object]:
 
 
 def _borrowed() -> list[object]:
-    """Return each password under the name of each user of a door, at one node of each kind."""
+    """Return each password under the name of each user of a listener, at one node of each kind."""
     first = {listener.service: listener for listener in reversed(LISTENERS)}.values()
     return [
         pytest.param(listener, account, owner, id=f"{account}-as-{owner}-{_name(listener)}")
@@ -76,19 +76,19 @@ def _borrowed() -> list[object]:
 
 
 def _closed(topology: Topology, listener: Listener, account: str) -> bool:
-    """Tell whether POOLING=strict shuts this door to an account that it is otherwise for."""
+    """Tell whether POOLING=strict shuts this listener to an account that it is otherwise for."""
     return topology.settings.pooling == "strict" and listener.direct and account == "app"
 
 
 def test_matrix_holds_every_secret(topology: Topology) -> None:
-    """A password added to .env must be tried at every door too; a key opens files, not doors."""
+    """A password added to .env must be tried at every listener too; a key only opens files."""
     tried = {f"{account}_password".upper() for account in ACCOUNTS}
     assert tried == set(topology.settings.secrets()) - {"BACKUP_KEY"}
 
 
 @pytest.mark.parametrize(("listener", "account"), _rows(own=True))
 def test_right_password_enters(cluster: Cluster, listener: Listener, account: str) -> None:
-    """The refusals below are not those of a dead door."""
+    """The refusals below are not those of a dead listener."""
     answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
     expected = WELCOME.get(listener.service, ENTERED)
     assert answer.code == (
@@ -125,7 +125,7 @@ def test_patroni_knows_its_password(topology: Topology, account: str, verdict: s
 
 @pytest.mark.parametrize(("listener", "account"), _rows(own=False))
 def test_account_is_refused_elsewhere(cluster: Cluster, listener: Listener, account: str) -> None:
-    """A user with its right password, at a door that is not its own."""
+    """A user with its right password, at a listener that is not its own."""
     answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
     _expect(answer, STRANGER[listener.service])
 
@@ -134,7 +134,7 @@ def test_account_is_refused_elsewhere(cluster: Cluster, listener: Listener, acco
 def test_password_is_nobody_else_s(
     cluster: Cluster, listener: Listener, account: str, owner: str
 ) -> None:
-    """No two doors open with the same secret: one password under another's name."""
+    """No two listeners open with the same secret: one password under another's name."""
     user, _ = _logins.login(cluster.settings, owner)
     _, password = _logins.login(cluster.settings, account)
     answer = _logins.knock(cluster, listener, user, password)

@@ -1,9 +1,9 @@
-"""What each door speaks: TLS 1.3 with sound suites, and nothing before it.
+"""Test that each listener accepts TLS 1.3 with strong cipher suites, and no older version.
 
-The hellos are made by hand (_tls_hello.py): what is refused here, a TLS library of today would
-refuse to offer, and the refusal would be its own. The three suites of TLS 1.3 in use are all
-AEAD. HAProxy is told to take these; etcd (Go) and PostgreSQL 17 have no setting for them, and
-PgBouncer's is left alone: their library's default is the same three.
+The tests send raw hellos (_tls_hello.py), because a current TLS library would itself refuse to
+offer the old versions. The three TLS 1.3 suites in use are all AEAD. HAProxy is configured with
+these; etcd (Go) and PostgreSQL 17 have no such setting, and PgBouncer's is left unset: their
+libraries default to the same three.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Every refusal leaves a line at the defender's, with the address that it came from.
+"""Test that every refusal is logged with its source address, so that an attack can be traced.
 
-An attack that nobody can trace is one that goes on. The client of these tests is the machine
-itself: the cluster sees the bridge's address of the network that it comes by. Certificates that
-are refused have their own file (test_logged.py).
+The client is the host itself, so the cluster sees the bridge address of the network that it uses.
+Refused certificates are tested in test_logged.py.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ BY_RULE = "PR"
 
 
 def _network(listener: Listener) -> str:
-    """Return the network by which the machine comes to a door."""
+    """Return the network by which the machine comes to a listener."""
     return {"pod": "pg", "rest": "pg", "etcd": "dcs"}.get(listener.service, "front")
 
 
@@ -147,7 +146,7 @@ def test_admin_page(cluster: Cluster, balancer: str, method: str, status: int) -
 
 
 def test_door_of_haproxy(topology: Topology) -> None:
-    """HAProxy: a start in clear at 5000, cut by the door."""
+    """HAProxy: a start in clear at 5000, cut by the listener."""
     since = datetime.now(UTC)
     point = topology.endpoint("rw", HAPROXY[0])
     assert tls.answer(point.host, point.port, postgres.startup("probe", "probe")) == b""

@@ -1,4 +1,4 @@
-"""Patroni's REST API: every endpoint that changes something, and every proof but the whole one.
+"""Test that every mutating endpoint of Patroni's REST API refuses incomplete credentials.
 
 A change takes the operator's certificate *and* the password. No request here shows both, and
 none could change anything: their bodies are not what Patroni understands.

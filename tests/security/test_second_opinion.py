@@ -1,7 +1,7 @@
-"""A second opinion: nmap, with a TLS and a port scanner of its own, from each network.
+"""Cross-check the open ports and TLS versions with nmap, from each network.
 
-It shares no code with the project: what it finds open, and what it negotiates, is compared with
-the tables of doors and networks.
+nmap shares no code with the project. What it finds open and what it negotiates are compared with
+the tables of listeners and networks.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ SUITES = {
     "TLS_AKE_WITH_AES_256_GCM_SHA384",
     "TLS_AKE_WITH_CHACHA20_POLY1305_SHA256",
 }
-# nmap starts PostgreSQL's TLS on its registered port only: here, doors that begin with TLS.
+# nmap starts PostgreSQL's TLS on its registered port only: here, listeners that begin with TLS.
 TLS_LISTENERS = [listener for listener in LISTENERS if listener.protocol is Protocol.TLS]
 
 # What was found at each node.
@@ -110,10 +110,10 @@ def test_door_negotiates_tls_1_3_only(topology: Topology, scan: Scan, listener: 
 def _negotiated(
     topology: Topology, scan: Scan, listener: Listener
 ) -> dict[str, ElementTree.Element]:
-    """Ask every node of a door; those that say nothing, again.
+    """Ask every node of a listener; those that say nothing, again.
 
-    A pod leaves few connections to strangers: one at a time, and a door that is slow to let go of
-    the last ones still refuses the next.
+    A pod leaves few connections to strangers: one at a time, and a listener that is slow to let go
+    of the last ones still refuses the next.
     """
     # « + » for any port.
     options = (

@@ -1,7 +1,7 @@
-"""The secrets on the running cluster: each control of the audit, in every place it searches.
+"""Test the audit's controls on secrets on the running cluster, in every location they search.
 
-That the search finds a planted secret is shown in tests/unit/audit/test_secrets.py; here it
-also finds, in each run, a witness of its own.
+tests/unit/audit/test_secrets.py shows that the search finds a planted secret. Here it must also
+find its own canary in each run.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def test_control_holds(audited: Cluster, control: Control) -> None:
 
 
 def test_search_finds_the_secrets_where_they_are(audited: Cluster) -> None:
-    """The same needles, in the volumes that hold them: an empty search would find none."""
+    """The same search strings, in the volumes that hold them: an empty search would find none."""
     volumes = files.delivered(audited).items()
     content = [(name, [f.content]) for name, found in volumes for f in found]
     found = secret_scan.search(content, secret_scan.of_settings(audited.settings))

@@ -1,6 +1,6 @@
-"""What each door shows: a certificate of its own plane and name, that no other plane vouches for.
+"""Test that each listener presents a certificate for its own name, trusted by its plane alone.
 
-Whoever steals a key cannot pass for another component, nor another authority for this one.
+A stolen key thus cannot impersonate another component, nor can another authority replace this one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.probes.tls import inside
 from tests.security import _matrix
 from tests.security._matrix import OPEN, every, named
 
-# The second where the door shows its authority too (pgBackRest).
+# The second where the listener shows its authority too (pgBackRest).
 UNKNOWN = "unable to get local issuer|self-signed certificate in certificate chain"
 WRONG_AUTHORITY = [(d, plane) for d in OPEN for plane in PLANES if plane != d.server_plane]
 
@@ -37,7 +37,7 @@ def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) ->
 
 @pytest.mark.parametrize(("listener", "plane"), WRONG_AUTHORITY, ids=named)
 def test_other_plane_does_not_vouch(cluster: Cluster, listener: Listener, plane: str) -> None:
-    """A client that trusts another plane alone does not speak to this door."""
+    """A client that trusts another plane alone does not speak to this listener."""
     tls = ssl.create_default_context(cafile=str(cluster.home.pki / plane / "ca.crt"))
     for place in listener.places(cluster.topology):
         with (

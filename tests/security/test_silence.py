@@ -1,7 +1,7 @@
-"""A session may be silent as long as HAPROXY_IDLE_MINUTES says: no other bound ends it before.
+"""Test that no timeout ends a silent session before HAPROXY_IDLE_MINUTES.
 
-On the copy that is two minutes: longer than what any component waits for a peer that may be dead,
-or for a client that proves nothing.
+On the cluster's copy that is two minutes, which is longer than any component waits for a dead peer
+or an unauthenticated client.
 """
 
 from __future__ import annotations

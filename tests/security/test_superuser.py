@@ -1,7 +1,7 @@
-"""The superuser with its right password, from everywhere but the inside of its own pod.
+"""Test that the superuser is refused from outside its own pod, even with the right password.
 
-Whoever steals POSTGRES_PASSWORD alone has nothing: no door of the network lets its user in. The
-matrix of test_passwords.py holds the plain attempts at every door; these are the crooked ones.
+POSTGRES_PASSWORD alone is useless, since no network listener admits that user. test_passwords.py
+has the direct attempts on every listener; this module has the indirect ones.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The audit trail of somebody who wants none: what he does is there, what he forges is not.
+"""Test that the audit trail records the actions of an evasive user and cannot be forged.
 
-By default definitions, roles, rights and refusals; of a superuser, everything. The tables that .env
-names have tests of their own (test_trail_tables.py).
+By default it records definitions, roles, privileges and refusals, and everything that a superuser
+does. The tables that .env names are tested in test_trail_tables.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The tables that .env names: who reads or changes them is traced, whatever their owner does.
+"""Test that reads and writes of the tables named in .env are audited, whatever their owner does.
 
-pgAudit goes by a right that a role of its own has on a table. The owner may take it away, and
-nobody is traced any more: a trigger gives it back (config/postgresql/schema.sql.j2).
+pgAudit audits a table on which its own role has a privilege. The owner could revoke that privilege
+to stop the auditing, so a trigger grants it again (config/postgresql/schema.sql.j2).
 """
 
 from __future__ import annotations
@@ -176,7 +176,7 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
 
 @pytest.fixture(scope="module")
 def house(copy: Cluster) -> Iterator[None]:
-    """Listen as the house's collector does."""
+    """Listen as the site's collector does."""
     with collector.listening(copy):
         yield
 

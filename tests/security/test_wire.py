@@ -1,6 +1,6 @@
-"""What travels between the components, seen from the first packet of a cluster on.
+"""Test that the traffic between components is encrypted from the cluster's first packet on.
 
-The capture, its scenario and its judgement are `invoke prove.wire`'s own (citadelle/lab/wire).
+The capture, the scenario and the verdict are those of `invoke prove.wire` (citadelle/lab/wire).
 """
 
 from __future__ import annotations

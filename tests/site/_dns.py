@@ -1,4 +1,4 @@
-"""A site's DNS and its servers: on this machine's addresses in two networks made for them."""
+"""Run a site's DNS and the servers that it names, on this host's addresses in two test networks."""
 
 import json
 from contextlib import ExitStack, contextmanager

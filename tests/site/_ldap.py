@@ -1,4 +1,4 @@
-"""A site's directory: Debian's slapd in a container of its own; OpenSSL is its authority."""
+"""Run a site's LDAP directory: Debian's slapd in a container, with certificates from OpenSSL."""
 
 from __future__ import annotations
 

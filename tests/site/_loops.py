@@ -1,4 +1,4 @@
-"""Disks for tests: files of their own, as loop devices with a file system."""
+"""Create test disks: loop devices backed by files, each with a file system."""
 
 import subprocess
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""A cluster of its own, to which these tests give what a site already has, then take it back."""
+"""A dedicated cluster, which these tests attach to a site's infrastructure and then detach."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The site's authority on a running cluster: a client that has its root alone enters everywhere."""
+"""Test a site's certificate authority: a client that trusts only its root can use any endpoint."""
 
 import json
 import ssl

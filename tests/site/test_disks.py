@@ -1,4 +1,4 @@
-"""A running cluster goes to loop devices and back, by `invoke up`."""
+"""Test that `invoke up` moves a running cluster to loop devices and back."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Volumes move between the engine and loop devices, under a name of their own: no server runs."""
+"""Test moving volumes between the engine and loop devices, under their own name, with no server."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""Outside servers given by DNS name: reached, followed when they move, and nothing else opened."""
+"""Test that external servers given by DNS name are reached and followed, and nothing else opens."""
 
 import pytest
 
@@ -125,7 +125,7 @@ def test_last_address_stays(named, servers, zone, said):
 
 
 def test_audit_sees_a_name_without_address(named):
-    """TL-09 fails; the DNS is still silent, so nothing mends it meanwhile."""
+    """TL-09 fails; the DNS is still silent, so nothing repairs it meanwhile."""
     flush = ("nft", "flush", "set", "inet", "citadelle_noms", "adresses0")
     engine.execute(named.topology.container("pg1-log"), *flush)
     (control,) = (c for c in CONTROLS if c.identifier == "TL-09")

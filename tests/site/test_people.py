@@ -1,4 +1,4 @@
-"""Named people: a real directory, a DBA, the operator in the trail, the review of rights."""
+"""Test personal accounts: LDAP logins, the DBA role, the audit trail and the review of rights."""
 
 import csv
 import json

@@ -1,4 +1,4 @@
-"""TLS 1.2 for old clients: by a reload, with strong suites, and never between components."""
+"""Test TLS 1.2 for old clients: enabled by reload, with strong suites, never between components."""
 
 import psycopg
 import pytest

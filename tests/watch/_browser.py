@@ -1,4 +1,4 @@
-"""Debian's Chromium behind a proxy of ours: it brings the password, and sees who else is called."""
+"""Run Debian's Chromium behind a test proxy that adds the password and sees every host called."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that `invoke watch.checks` writes, run as Nagios would."""
+"""Run the commands that `invoke watch.checks` writes, as Nagios would."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is measured when all is well, and what each trouble changes in it."""
+"""Metric series for the alert tests: a healthy baseline, and how each fault changes it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The running cluster's own Prometheus."""
+"""A fixture for the running cluster's Prometheus."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Why it is slow: a blocked session is seen on the page and in `invoke top`, then in the report."""
+"""Test that a blocked session shows on the live page and in `invoke top`, then in the report."""
 
 from __future__ import annotations
 

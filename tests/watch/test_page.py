@@ -1,4 +1,4 @@
-"""The live page in a real browser."""
+"""Test the live page in a real browser."""
 
 from __future__ import annotations
 

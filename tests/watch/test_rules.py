@@ -1,6 +1,6 @@
-"""Each alert fires for its reason, and for no other; a planned switchover wakes nobody.
+"""Test that each alert fires only for its own cause, and that a planned switchover alerts nobody.
 
-Played by Prometheus' own tool, against the rules as the cluster gets them.
+Prometheus' own tool runs the scenarios against the rules as they are deployed.
 """
 
 from __future__ import annotations

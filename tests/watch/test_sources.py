@@ -1,4 +1,4 @@
-"""Prometheus reads every node, shows it to who has the password, and changes nothing."""
+"""Test that Prometheus scrapes every node, requires the password and allows no change."""
 
 from __future__ import annotations
 

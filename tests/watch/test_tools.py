@@ -1,4 +1,4 @@
-"""A house's own tools: Nagios' plugin, another Prometheus, Grafana."""
+"""Test the integration with a site's own tools: Nagios, another Prometheus and Grafana."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ordinary work by asyncpg, which speaks the protocol itself."""
+"""A typical workload for asyncpg, which implements the wire protocol itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ordinary work by Django."""
+"""A typical workload for Django."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ordinary work by psycopg 3, and what only a session of one's own can do."""
+"""A typical workload for psycopg 3, plus the features that need a dedicated session."""
 
 from __future__ import annotations
 

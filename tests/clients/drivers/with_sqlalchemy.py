@@ -1,4 +1,4 @@
-"""Ordinary work by SQLAlchemy, over psycopg 3."""
+"""A typical workload for SQLAlchemy, over psycopg 3."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What the Python programs share: their orders, and one JSON line for each piece of work.
+"""Shared code of the Python workloads: read the input and print one JSON line for each step.
 
-Standard input has the password, then the README's own text; the argument is a schema of this run's
-own.
+Standard input holds the password, then the documented connection example. The argument names a
+schema that is private to this run.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Places, found by their vector or their position."""
+"""A Django application that finds places by vector or by position."""

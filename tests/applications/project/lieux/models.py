@@ -1,4 +1,4 @@
-"""One table."""
+"""The application's only model: a place."""
 
 from django.contrib.gis.db import models
 from pgvector.django import VectorField

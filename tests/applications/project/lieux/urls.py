@@ -1,4 +1,4 @@
-"""Three views, JSON in and out."""
+"""Three JSON views: create a place, search by distance and search by vector."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""It asks for its extensions, as the guides of GeoDjango and of pgvector say."""
+"""Create the table and its extensions, as the GeoDjango and pgvector guides recommend."""
 
 from django.contrib.gis.db import models
 from django.contrib.postgres.operations import CreateExtension

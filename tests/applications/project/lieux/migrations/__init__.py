@@ -1,1 +1,1 @@
-"""Its tables, and the extensions that they need."""
+"""The migrations that create the application's tables and the extensions that they need."""

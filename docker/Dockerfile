@@ -10,7 +10,8 @@
 # Each folder of docker/ is a Python package: an image takes it whole, then runs `register`.
 ARG BASE
 FROM ${BASE} AS base
-# Unused below, and yet: another value has the builder run every line again, apt's with today's packages.
+# No line uses EDITION, but a new value invalidates the build cache, so apt installs current
+# packages.
 ARG EDITION
 # dpkg: no documentation in images but each package's licence. apt: only what is named, no cache left
 # in a layer, and no success without every list: a mirror without its security updates is none.
@@ -29,10 +30,10 @@ RUN printf '%s\n' 'path-exclude=/usr/share/doc/*' 'path-exclude=/usr/share/man/*
  && printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d && chmod 0755 /usr/sbin/policy-rc.d \
  && mkdir -p /etc/citadelle /var/lib/citadelle
 ENV LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive
-# The base may be old, and stays the same one: what Debian has corrected since comes here.
+# The base image is pinned and may be old, so this applies Debian's later fixes.
 RUN apt-get update && apt-get dist-upgrade -y && rm -rf /var/lib/apt/lists/*
 
-# Holds and guards a pod's network namespace; no component runs in it.
+# The pause container holds a pod's network namespace and loads its packet filter.
 FROM base AS pod
 RUN apt-get update && apt-get install -y iproute2 nftables python3 && rm -rf /var/lib/apt/lists/*
 COPY register /usr/local/sbin/
@@ -40,8 +41,8 @@ COPY pod /usr/local/lib/citadelle/pod
 RUN register && find /usr/local/lib/citadelle/pod -type f -perm -100 -exec ln -st /usr/local/sbin {} +
 ENTRYPOINT ["/usr/local/sbin/guard"]
 
-# What `invoke wan` puts beside a machine: rules of its network, and the line that delays packets
-# where the kernel has no netem. Never part of a cluster that nobody slows down.
+# `invoke wan` runs this beside a machine to set its network rules, and to delay packets where the
+# kernel has no netem. An ordinary cluster does not use it.
 FROM pod AS wan
 RUN apt-get update && apt-get install -y iptables python3-netfilterqueue \
  && rm -rf /var/lib/apt/lists/*
@@ -49,7 +50,7 @@ COPY wan /usr/local/lib/citadelle/wan
 RUN register
 ENTRYPOINT ["/usr/bin/python3", "/usr/local/lib/citadelle/wan/delay_line.py"]
 
-# Beside each PostgreSQL: shows, bounds and sends on what it writes.
+# This sidecar of each PostgreSQL prints, prunes and forwards its log.
 FROM pod AS log
 ARG UID_LOG
 RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /nonexistent postgres \
@@ -63,7 +64,7 @@ ENTRYPOINT ["/usr/local/sbin/keep"]
 FROM pod AS mirror
 ARG UID_BACKUP
 ARG UID_PG
-# The folders: a volume that is still empty takes their owner and their rights.
+# An empty volume takes the owner and the mode of these folders.
 RUN apt-get update && apt-get install -y rclone curl && rm -rf /var/lib/apt/lists/* \
  && groupadd -g ${UID_PG} postgres && useradd -r -u ${UID_BACKUP} -g postgres -d /nonexistent pgbackrest \
  && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies
@@ -75,7 +76,7 @@ ENTRYPOINT ["/usr/local/sbin/keep"]
 # keepalived, where .env names a virtual address.
 FROM pod AS vip
 ARG UID_VIP
-# The folder: the mode of the tmpfs there after a restart.
+# After a restart, the tmpfs mounted on this folder takes its mode.
 RUN apt-get update && apt-get install -y keepalived && rm -rf /var/lib/apt/lists/* \
  && groupadd -g ${UID_VIP} vip && useradd -r -u ${UID_VIP} -g vip -d /nonexistent vip \
  && install -d -m 0700 -o vip -g vip /run/keepalived
@@ -218,7 +219,7 @@ FROM postgresql AS pg
 ARG PG_MAJOR
 COPY --from=patroni /opt/patroni /opt/patroni
 COPY --from=extension /tmp/lib /usr/lib/postgresql
-# Whoever starts postgres starts ours, which becomes Debian's.
+# Our wrapper replaces `postgres` for every caller, and then executes Debian's binary.
 COPY postgres /usr/local/lib/citadelle/postgres
 RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
       dpkg-divert --local --rename --divert $program.distrib --add $program \
@@ -241,7 +242,7 @@ ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/u
 USER postgres
 ENTRYPOINT ["/usr/local/bin/start"]
 
-# Prometheus and its page; what measures PostgreSQL, PgBouncer and the machines for it.
+# This holds Prometheus, its page and the exporters for PostgreSQL, PgBouncer and the machines.
 FROM base AS watch
 ARG UID_WATCH
 RUN groupadd -g ${UID_WATCH} prometheus \
@@ -250,7 +251,7 @@ RUN groupadd -g ${UID_WATCH} prometheus \
  && apt-get install -y prometheus prometheus-node-exporter prometheus-postgres-exporter \
       prometheus-pgbouncer-exporter prometheus-alertmanager libjs-dygraphs \
  && rm -rf /var/lib/apt/lists/* \
- # Empty: who measures also mounts others' data there, maybe before they have any.
+ # It stays empty: exporters mount other containers' volumes here, which may still be empty.
  && chown prometheus:prometheus /var/lib/citadelle
 COPY watch/measure /usr/local/bin/measure
 COPY watch/queries.yml /usr/local/share/citadelle/

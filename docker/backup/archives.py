@@ -1,6 +1,6 @@
-"""What the repository holds: backups, archived WAL and its holes, returns in time.
+"""Read the repository's state: backups, archived WAL, gaps in it, and past PITRs.
 
-Read beside it, by what takes the backups and by what restores them. The standard library only.
+The backup and restore programs use it beside the repository. It needs only the standard library.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from backup.timelines import HISTORY, Branch, Timeline, Tree
 from backup.wal_index import Range, number
 
 ARCHIVE = Path("/var/lib/pgbackrest/archive/main")
-# Beside the backups, not the archives: a stolen PostgreSQL writes there what it likes.
+# State is kept with the backups, because a compromised PostgreSQL can write to the archive.
 BACKUPS = Path("/var/lib/pgbackrest/backup/main")
-# When this repository was made: each backup writes pgBackRest's own files anew.
+# This records the repository's creation time, since each backup rewrites pgBackRest's own files.
 MADE = BACKUPS / "made"
-# Here, and not on an operator's machine: the supervision and every operator are told.
+# The last drill's result is kept here so that monitoring and every operator can read it.
 DRILL = BACKUPS / "drill.json"
 # What integrity.py last found: by the names of the files, and by reading them.
 CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
@@ -45,9 +45,9 @@ HISTORY_BYTES = 2**20
 RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
 # What each history file says, by its name and date: they are encrypted.
 HISTORIES = BACKUPS / "timelines.json"
-# More segments than any cluster writes: what comes after a return in time is numbered from the
-# next multiple on, for WAL's own numbers come again. The same for another version of PostgreSQL,
-# which cannot replay what came before.
+# These offsets exceed any real segment count. WAL numbers repeat after a PITR, so later segments
+# are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
+# which cannot replay earlier WAL.
 RETURN, VERSION = 1 << 48, 1 << 64
 # pgBackRest could not read its own repository: another key, or another account.
 UNREADABLE = 99
@@ -146,7 +146,7 @@ class Followed(NamedTuple):
 
 
 def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
-    """Return the archive without what was never the cluster's; ``leaders`` are by version."""
+    """Return the archive without stray timelines; ``leaders`` gives each version's leader."""
     ours = Followed({}, [], [])
     for version, tree in found.items():
         leader = leaders.get(version, 0)
@@ -178,7 +178,7 @@ def history(name: str) -> str | None:
 
 
 def place(number: int, at: float, returned: list[float], version: int) -> int:
-    """Return where a segment of a moment stands in all that was ever written."""
+    """Return a segment's position in an order that spans PITRs and major versions."""
     return number + RETURN * sum(moment <= at for moment in returned) + VERSION * version
 
 
@@ -260,7 +260,7 @@ def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
 
 
 def _copy(told: dict[str, Any]) -> dict[str, Any]:
-    """Return what is believed of a container that talks to a server outside."""
+    """Sanitise the status written by a mirror container, which talks to an outside server."""
 
     def bounded(name: str) -> float:
         value = told.get(name)
@@ -271,7 +271,7 @@ def _copy(told: dict[str, Any]) -> dict[str, Any]:
 
 
 def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]) -> dict[str, Any]:
-    """Return what is said of one backup."""
+    """Return the state's row for one backup."""
     stop, wal = backup["timestamp"]["stop"], backup["archive"]
     database = backup["database"]["id"]
     return {
@@ -293,11 +293,11 @@ def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]
 
 
 def replace(path: Path, text: str) -> None:
-    """Write a file whole or not at all."""
-    new = path.with_suffix(f".{os.getpid()}")  # who asks for the state writes too
+    """Write a file atomically and durably."""
+    new = path.with_suffix(f".{os.getpid()}")  # other processes that read the state write too
     with new.open("w") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())  # a power cut may keep the name, and lose what it names
+        os.fsync(file.fileno())  # else a power cut may leave an empty file
     new.chmod(0o644)
     new.replace(path)

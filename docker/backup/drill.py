@@ -1,8 +1,8 @@
-"""Restores the last backup at its appointment, to see whether it is any good; then erases it.
+"""Run the scheduled restore drill: restore the last backup, check it, then erase the copy.
 
-Nobody's machine has to be on, and no network leads here. Its arguments: the appointment as in
-schedule.ini, the time zone, PostgreSQL's superuser. keeper.py reads what came out of it.
-The standard library only.
+It needs no operator's machine, and its container accepts no connection. The arguments are the
+schedule (as in schedule.ini), the time zone and PostgreSQL's superuser. keeper.py reads the result.
+It needs only the standard library.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ SINCE = TOLD.parent / "since"
 SOCKET = "/run/postgresql"
 PORT = 5432
 TICK_SECONDS = 20
-# Between two looks at a program that works for minutes or hours, and at the room that it leaves.
+# A long-running program, and the free disk space, are polled at this interval.
 LOOK_SECONDS = 0.2
-# Until what kept a drill from being made is looked at again.
+# A drill that could not run is retried after this delay.
 RETRY_SECONDS = 3600
-# Beside the data: the WAL that is replayed; and what others on this disk always find free.
+# ROOM is the space for replayed WAL; RESERVE always stays free for other users of the disk.
 ROOM, RESERVE = 2 * 2**30, 2**30
 REASON_WIDTH = 240
-# Of each session, whatever the databases' and roles' own settings say: nothing of an application's
-# is called by its bare name, nothing ends a long check, and the audit's trail stays out of the log.
+# These override the settings of databases and roles: no unqualified name resolves to an
+# application's object, no timeout ends a long check, and pgAudit logs nothing.
 SESSION = {
     "search_path": "pg_catalog,pg_temp",
     "statement_timeout": "0",
@@ -52,15 +52,15 @@ OPTIONS = " ".join(f"-c {name}={value}" for name, value in SESSION.items())
 
 
 class UnusableError(Exception):
-    """Why the data do not come back, in French."""
+    """The backup cannot be restored; the message is in French."""
 
 
 class UntriedError(Exception):
-    """Why nothing can be said of the backup for now, in French."""
+    """The drill cannot run now, which says nothing about the backup; the message is in French."""
 
 
 def main() -> None:
-    """Look every few seconds, for ever."""
+    """Run a drill whenever one is due, for ever."""
     appointment, zone, user = sys.argv[1:]
     if not SINCE.exists():
         SINCE.touch()
@@ -110,7 +110,7 @@ def drill(user: str) -> dict[str, object]:
 
 
 def erase() -> None:
-    """Leave nothing of the data."""
+    """Delete the restored copy."""
     for folder in (DATA, FOLDER):
         shutil.rmtree(folder, ignore_errors=True)
 
@@ -136,7 +136,7 @@ def room() -> int:
 
 
 def refuse_low() -> None:
-    """Raise UntriedError when what is left must stay free."""
+    """Raise UntriedError when free disk space falls below the reserve."""
     if room() < RESERVE:
         raise UntriedError("interrompu : la place manque pour la copie")
 
@@ -147,7 +147,7 @@ def program(name: str) -> str:
 
 
 def login(user: str) -> Sequence[str]:
-    """Return how a program enters."""
+    """Return the connection options of a client program."""
     return (f"--host={SOCKET}", f"--port={PORT}", f"--username={user}")
 
 
@@ -179,5 +179,5 @@ def run(*argv: str) -> str:
 
 
 if __name__ == "__main__":
-    with contextlib.suppress(KeyboardInterrupt):  # how the engine stops it
+    with contextlib.suppress(KeyboardInterrupt):  # the engine stops it with SIGINT
         main()

@@ -1,4 +1,4 @@
-"""Which backups are damaged: files that are missing or short, checksums that are wrong."""
+"""Find damaged backups: missing or truncated files, and wrong checksums."""
 
 from __future__ import annotations
 

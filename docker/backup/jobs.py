@@ -1,4 +1,4 @@
-"""Backups and verifications, as processes that outlive whoever asked for them.
+"""Run backups and verifications as detached processes that outlive their caller.
 
 ``jobs.py KIND [attach]`` starts one after the one under way, and prints its progress as lines of
 JSON; the last one has ``error``. With ``attach``, one of that kind that is under way will do.
@@ -48,14 +48,14 @@ def running(kind: str) -> bool:
 
 
 def make_room() -> None:
-    """Expire without a new backup, which a full repository cannot take."""
+    """Expire old backups when the repository is too full to take a new one."""
     if retention.full() and (lock := _lock("full")):
         with lock:
             retention.expire()
 
 
 def status(kind: str) -> dict[str, Any]:
-    """Return what the last job said."""
+    """Return the last status that a job wrote."""
     return dict(json.loads(_file(kind).read_bytes())) if _file(kind).exists() else {}
 
 

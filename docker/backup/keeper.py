@@ -1,12 +1,11 @@
-"""Takes the backups of /etc/citadelle/schedule.ini when they are due.
+"""Take the backups of /etc/citadelle/schedule.ini when they are due.
 
-``state`` says what there is, ``check`` looks for the files of every backup; ``drilled`` keeps
-what came out of the last backup that was restored to see; ``rebuilt NODE``, that its damaged pages
-are gone.
+``state`` prints the repository's state, ``check`` first looks for the files of every backup,
+``drilled`` records a restore drill's result, and ``rebuilt NODE`` clears a node's damaged pages.
 
-Runs beside the repository, for nobody's machine has to be on at two in the morning. Nothing is
-remembered: a backup is due when the last one of its kind is older than its last appointment, so
-that a night without power is made up for. The standard library only.
+It runs beside the repository, so no operator's machine has to be on. A backup is due when the last
+one of its kind is older than its last scheduled time, so a missed backup is caught up without any
+scheduler state. It needs only the standard library.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ from backup import integrity, jobs, retention, take
 from backup.archives import ARCHIVE, BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
-# For another account, to which the content of the repository is not readable.
+# The metrics exporter reads this file under an account that cannot read the backups.
 MEASURES = BACKUPS / "measures.prom"
-# What drill.py says of its last restoration. It has run what applications left in their databases:
-# it is believed that, and nothing more.
+# drill.py writes its result here. The drill has run code from the applications' databases, so the
+# file is untrusted.
 TOLD = Path("/var/lib/pgbackrest/drill/found.json")
 TOLD_LETTERS = 4096
 # What a backup also stands for: a full one is as good as a differential one.
@@ -40,15 +39,15 @@ TICK_SECONDS = 20
 BUSY_SECONDS = 86400
 # Between two looks for missing files, and two tries of a verification that fails.
 CHECK_SECONDS = 3600
-# Each is a series.
+# Each reported gap is a Prometheus series, so their number is limited.
 MEASURED_GAPS = 10
-# After one that failed: soon, for the cause may be over (a new primary, a repository that
-# restarted); then twice as long each time, for the cluster may need somebody first.
+# A failed backup is retried soon, since the cause may have passed (a failover, a restart of the
+# repository). The delay then doubles, since the cluster may need an operator.
 RETRY_SECONDS, RETRY_SECONDS_AT_MOST = 60, 600
 
 
 def next_due(day: str, at: str, since: datetime) -> datetime:
-    """Return the first moment of an appointment after another moment."""
+    """Return the first scheduled time after ``since``."""
     hour, minute = map(int, at.split(":"))
     due = since.replace(hour=hour, minute=minute, second=0, microsecond=0)
     while due <= since or day not in ("*", str(due.weekday())):
@@ -111,7 +110,7 @@ def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, bu
 
 
 def soundness(known: dict[str, Any]) -> Iterator[str]:
-    """Yield the measures of what is missing or damaged, and of the copies."""
+    """Yield the metrics for WAL gaps, damage and off-site copies."""
     if known["lsn"]:
         yield f"citadelle_archive_lsn_bytes {known['lsn']}"
     oldest = min((backup["last"] for backup in known["backups"]), default=float("inf"))
@@ -134,12 +133,12 @@ def soundness(known: dict[str, Any]) -> Iterator[str]:
 
 
 def rest(failed: bool, before: int) -> int:
-    """Return the seconds until the next backup may begin; ``before``, the last such time."""
+    """Return the delay before the next backup may start; ``before`` is the previous delay."""
     return min(2 * before or RETRY_SECONDS, RETRY_SECONDS_AT_MOST) if failed else 0
 
 
 def hear() -> None:
-    """Keep what the last restoration has found, if it is news."""
+    """Record the last drill's result, if it is valid and new."""
     known = json.loads(DRILL.read_text())["date"] if DRILL.exists() else 0
     try:
         with open(TOLD, opener=_untrusted) as file:
@@ -153,7 +152,7 @@ def hear() -> None:
 
 
 def _text(word: object) -> str:
-    """Return a word as text that can be written: JSON also has halves of letters."""
+    """Return a value as encodable text: JSON may hold lone surrogates."""
     return str(word).encode(errors="replace").decode()
 
 
@@ -163,12 +162,12 @@ def _untrusted(path: str, flags: int) -> int:
 
 
 def drilled(date: float, seconds: float, problems: list[str]) -> None:
-    """Keep what came out of a backup that was restored to see, and how soon its data served."""
+    """Record a drill's result and how long the restored data took to accept connections."""
     replace(DRILL, json.dumps({"date": date, "seconds": seconds, "problems": problems}))
 
 
 def main() -> None:
-    """Look every few seconds, for ever."""
+    """Start backups and verifications when they are due, and write the metrics, for ever."""
     settings = configparser.ConfigParser()
     settings.read(SCHEDULE)
     rows = dict(settings["schedule"])
@@ -216,10 +215,10 @@ def verification_due(known: dict[str, Any], appointment: str, now: datetime) -> 
 
 
 def look(copies: list[str]) -> dict[str, Any] | None:
-    """Return what there is, with the copies that .env asks for; None before it is a repository."""
+    """Return the repository's state with the configured copies; None before it is initialised."""
     if not (BACKUPS / "backup.info").exists():
         return None
-    for folder in (BACKUPS.parent, BACKUPS):  # who measures reads MEASURES
+    for folder in (BACKUPS.parent, BACKUPS):  # the exporter reads MEASURES
         folder.chmod(0o755)
     jobs.make_room()
     if not MADE.exists():
@@ -251,5 +250,5 @@ if __name__ == "__main__":
     elif sys.argv[1:2] == ["drilled"]:
         drilled(float(sys.argv[2]), float(sys.argv[3]), sys.argv[4:])
     else:
-        with contextlib.suppress(KeyboardInterrupt):  # how the engine stops it
+        with contextlib.suppress(KeyboardInterrupt):  # the engine stops it with SIGINT
             main()

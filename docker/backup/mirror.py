@@ -1,4 +1,4 @@
-"""Keeps a copy of the repository on an SFTP server or in an S3 bucket; rclone carries it.
+"""Keep a copy of the repository on an SFTP server or in an S3 bucket, with rclone.
 
 What is copied stays encrypted with the repository's key. ``fetch NAME EPOCH`` (either may be
 empty) brings a copy back as it was then, and prints its progress as lines of JSON.
@@ -25,7 +25,7 @@ from backup.archives import COPIES, MADE, replace, stored
 from backup.object_lock import AUTHORITY, CONFIGURATION, DAY
 from backup.repository_files import REPOSITORY
 
-# Without them, what is left is no repository: it is not copied.
+# A repository that lacks these files is unusable, and is not copied.
 WHOLE = tuple(REPOSITORY / part / "main" / f"{part}.info" for part in ("archive", "backup"))
 # rclone.conf names it (docs/sauvegardes.md).
 TARGET = "copie:"
@@ -35,7 +35,7 @@ LISTS, DATED = "--include=/*/main/*.info*", "--format=tp"
 INCOMING, DELETED = ".en-cours", ".supprimes"
 CONTENTS = ("--filter=- *.tmp", "--filter=+ /{archive,backup}/main/*/**", "--filter=- **")
 STAMP = re.compile(r"^(\d{8}-\d{6})/$", re.MULTILINE)
-# Between two passes; after one that failed; until a new repository has its first backup.
+# These are the delays after a pass, after a failed one, and while the repository is not yet ready.
 COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
 # What the repository still needs is sent again, under a new lock, after this share of its lock.
 RENEWED = 0.75
@@ -52,7 +52,7 @@ def stamp(moment: float) -> str:
 
 
 def carry(*words: str) -> str:
-    """Have rclone do something, and return what it said; OSError with its reason."""
+    """Run rclone and return its output; raise OSError with its message when it fails."""
     done = subprocess.run(
         [*RCLONE, *words], capture_output=True, check=False, text=True, errors="replace"
     )
@@ -78,7 +78,7 @@ def names(rows: set[str]) -> set[str]:
 
 
 def carry_only(files: set[str], *words: str) -> None:
-    """Have rclone do something with these files."""
+    """Run an rclone command on these files only."""
     if files:
         with tempfile.NamedTemporaryFile("w") as listed:
             listed.writelines(f"{name}\n" for name in files)
@@ -119,7 +119,7 @@ class Pass:
         carry("copy", *quick)
         carry("copy", self.lists, self.target)
         carry("sync", *quick)
-        # A name a day: servers bound the versions of one object.
+        # The probe gets a new name each day, because servers limit the versions of one object.
         probe = f"{self.target}/verrou/{stamp(time.time())[:8]}"
         carry("copyto", "--ignore-times", str(MADE), probe)
         mode, days = object_lock.lock(object_lock.headers(probe.removeprefix(TARGET)))
@@ -147,7 +147,7 @@ def copy(kind: str, keep_days: int) -> dict[str, object]:
 
 
 def fetch(kind: str, name: str, at: float | None) -> None:
-    """Bring a repository back: the one that is named, or the only one."""
+    """Download a repository: the named one, or the only one."""
     if kind == "s3" and at:
         os.environ["RCLONE_S3_VERSION_AT"] = datetime.fromtimestamp(at, UTC).isoformat()
     known = [one for one in folders(TARGET) if not at or one <= stamp(at)]
@@ -169,7 +169,7 @@ def fetch(kind: str, name: str, at: float | None) -> None:
             age = time.time() - at if at else 0
             chosen = "--checksum" if kind == "s3" else f"--min-age={max(age - 1, 0):.0f}s"
             _download("copy", chosen, *CONTENTS, place)
-        # Last, here too: an interrupted one is not taken for a repository.
+        # The info files come last, so an interrupted download is not mistaken for a repository.
         carry("copy", "--ignore-times", lists, str(REPOSITORY))
 
 

@@ -1,4 +1,4 @@
-"""Whether an S3 bucket really locks what it receives; rclone cannot ask."""
+"""Check that an S3 bucket applies Object Lock to uploads, which rclone cannot query."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Which files of the repository go into a copy of it; as a program, those files as a tar stream.
+"""Select the repository's files for a copy; as a program, write them as a tar stream.
 
-On standard input, in JSON: the sizes of the files that the reader already has; then up to which
-segment, and as of when, the archive was seen whole.
+Standard input holds, in JSON, the sizes of the files that the receiver already has, then the
+segment and the time up to which the archive was seen to be complete.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ REPOSITORY = Path("/var/lib/pgbackrest")
 
 
 def lists() -> dict[str, bytes]:
-    """Return the files that name the backups; read first and written last, they never lie."""
+    """Return the info files. A copy reads them first and writes them last, to stay consistent."""
     found = (*REPOSITORY.glob("*/main/*.info"), *REPOSITORY.glob("*/main/*.info.copy"))
     return {str(p.relative_to(REPOSITORY)): p.read_bytes() for p in found if not p.is_symlink()}
 

@@ -1,4 +1,4 @@
-"""Restores a backup, replays WAL, and serves the data only if they reached their target.
+"""Restore a backup, replay WAL, and serve the data only if recovery reached its target.
 
 ``restore.py PLAN [OPTION…]`` prints its progress as lines of JSON; the last one has ``error``.
 Started again with the same plan, it goes on: files by their checksums, replay from its last
@@ -31,7 +31,7 @@ from backup.wal_index import SEGMENT_BYTES, number
 
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
 SETTINGS = "/etc/citadelle/restore.conf"
-# Parameters that replay needs room in, by their names in the control file.
+# Replay needs these limits to be high enough. The keys are their names in the control file.
 ROOM = {
     "max_prepared_xacts": "max_prepared_transactions",
     "max_locks_per_xact": "max_locks_per_transaction",
@@ -49,7 +49,7 @@ SHORT = "recovery ended before configured recovery target"
 
 
 class RestoreError(Exception):
-    """Why the data are not back, in French; ``reached`` is the last moment that can be had."""
+    """A failed restore, explained in French; ``reached`` is the last recoverable moment."""
 
     def __init__(self, reason: str, reached: float | None = None) -> None:
         super().__init__(reason)
@@ -81,7 +81,8 @@ class Server:
 
     def __init__(self, data: Path, options: Sequence[str]) -> None:
         programs = f"/usr/lib/postgresql/{(data / 'PG_VERSION').read_text().strip()}/bin"
-        # Debian's own: ours (docker/postgres/launch.py) would hold to the cluster's parameters.
+        # Debian's binary is used, since docker/postgres/launch.py would pin the cluster's
+        # parameters.
         argv = [f"{programs}/postgres.distrib", f"--data-directory={data}"]
         argv += [f"--config-file={SETTINGS}", "--lc-messages=C", *room(programs, data), *options]
         (data / "postmaster.pid").unlink(missing_ok=True)
@@ -235,5 +236,5 @@ def main(plan: dict[str, Any], options: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    with contextlib.suppress(KeyboardInterrupt):  # how the engine stops it
+    with contextlib.suppress(KeyboardInterrupt):  # the engine stops it with SIGINT
         main(json.loads(sys.argv[1]), sys.argv[2:])

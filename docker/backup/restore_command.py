@@ -20,7 +20,7 @@ from backup.wal_index import SEGMENT_BYTES, number
 PLAN, END, FAILED, OUTAGE = "plan.json", "end", "failed", "outage"
 # Above 125, PostgreSQL stops without ending its recovery: it can be resumed.
 FOUND, ABSENT, ABORT = 0, 1, 126
-# For a file that a repository which answers does not give; for a repository that does not answer.
+# These are the retry times for a file that a reachable repository lacks, and for an outage.
 FILE_SECONDS, OUTAGE_SECONDS = 30, 900
 RETRY_SECONDS = 2
 T = TypeVar("T")
@@ -36,7 +36,7 @@ def _answers() -> bool:
 
 
 def patiently(read: Callable[[], T]) -> T:
-    """Read from the repository; an OSError is raised only once it has lasted."""
+    """Read from the repository, and raise an OSError only after retrying for a while."""
     first = last_outage = 0.0
     while True:
         try:

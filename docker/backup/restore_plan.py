@@ -1,4 +1,4 @@
-"""What a restore starts from and must reach: a backup, a timeline, its last archived segment.
+"""Plan a restore: choose the backup, the timeline and the last segment to replay.
 
 ``restore_plan.py OPTIONS`` (those of `plan`, in JSON) prints the state and the plan, as JSON.
 """

@@ -1,4 +1,4 @@
-"""Expires backups, never a sound one in favour of a damaged one; also on a full disk."""
+"""Expire backups, even on a full disk, and never a sound one in favour of a damaged one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Takes one backup: from a replica that follows, else from the primary; never waits for nothing."""
+"""Take one backup from a replica, or else from the primary, and abort attempts that stall."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ STEP = re.compile(r" INFO: (.*)")
 SEGMENT = re.compile(r"[0-9A-F]{24}$")
 BAD_PAGE = re.compile(r"(?:checksums? found|misalignment) in file (\w+):\S*?/pgdata/([^\s:]+)")
 DENIED = re.compile(r"on '(\w+)': unable to [^']*'[^']*/pgdata/([^']+)'.*Permission denied")
-# What is read on a replica; all else, always on the primary.
+# A replica supplies these relation files; all other files always come from the primary.
 RELATION = re.compile(r"(base/\d+|global)/\d[\w.]*")
 
 
@@ -92,7 +92,7 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
 
 
 def _judged(log: str) -> dict[str, Any]:
-    """Return the backup just taken, and note on which node it has met damaged pages."""
+    """Return the backup just taken, and record the nodes on which it found damaged pages."""
     taken: dict[str, Any] = state()["backups"][-1]
     if reason := taken["damage"] or integrity.missing(taken["label"]):
         raise OSError(f"{taken['label']} : {reason}")
@@ -118,7 +118,7 @@ def _kind(wanted: str) -> str:
 
 
 def _attempt(options: list[str], tell: Callable[..., None]) -> str:
-    """Return pgBackRest's log."""
+    """Run one supervised backup and return pgBackRest's log."""
     argv = [*PGBACKREST, *OPTIONS, processes(), *options, "backup"]
     with tempfile.NamedTemporaryFile() as output:
         log = Path(output.name)
@@ -139,7 +139,7 @@ def _attempt(options: list[str], tell: Callable[..., None]) -> str:
 
 
 def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., None]) -> None:
-    """Return when pgBackRest ends; raise when it cannot any more."""
+    """Wait for pgBackRest to end; raise when it stalls or the primary changes."""
     timelines, since = _timelines(), time.monotonic()
     seen: object = None
     while True:

@@ -1,7 +1,8 @@
-"""Which branch of a repository's timelines is the cluster's. Nothing here reads a file.
+"""Decide which branch of a repository's timelines is the cluster's, without reading any file.
 
-The highest number may be a trial promotion's. So the primary records in the repository that it
-holds the leader lock (docker/monitor/history.py); without a record, the dates decide, or nobody.
+The highest timeline may come from a trial promotion, so the primary records in the repository that
+it holds the leader lock (docker/monitor/history.py). Without a record the dates decide, or else the
+choice stays ambiguous.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ RECORD = re.compile(r"([0-9A-F]{8})-([0-9A-F]{8})-([0-9A-F]{8})\.leader")
 FORK = re.compile(r"^(\d{1,10})\t([0-9A-F]{1,8}/[0-9A-F]{1,8})", re.MULTILINE)
 # Without a record: a timeline that went on for so much longer than another was the cluster's.
 OUTLIVED_SECONDS = 600
-# Each skipped number is a file; more than so many are not believed.
+# Each skipped timeline number costs a file, so larger jumps are not trusted.
 MOST_SKIPPED = 1000
 
 
@@ -42,12 +43,12 @@ class Record(NamedTuple):
 
     @property
     def name(self) -> str:
-        """That of its file, which is empty."""
+        """The name of the record's file, which is empty."""
         return "{:08X}-{:08X}-{:08X}.leader".format(*self)
 
 
 def records(names: Iterable[str]) -> list[Record]:
-    """Return those among the names of files, oldest first."""
+    """Parse the leader records among these file names, oldest first."""
     found = filter(None, map(RECORD.fullmatch, names))
     return sorted(Record(*(int(part, 16) for part in one.groups())) for one in found)
 
@@ -100,13 +101,13 @@ class Tree:
 
     @property
     def timelines(self) -> set[int]:
-        """Those of which something is there."""
+        """The timelines that have a history, a backup or a segment."""
         described = (number for number, one in self.histories.items() if one.ends)
         saved = (timeline for timeline, _ in self.backups)
         return {*described, *saved, *(one.timeline for one in self.segments)}
 
     def branch(self, tip: int) -> Branch:
-        """Return the way to a timeline."""
+        """Return a timeline's branch, with its ancestors."""
         return Branch(tip, self.histories[tip].ends if tip in self.histories else {})
 
     def until(self, timeline: int) -> float:
@@ -115,7 +116,7 @@ class Tree:
         return max([first, *(one.until for one in self.segments if one.timeline == timeline)])
 
     def before(self, limit: int) -> Tree:
-        """Return it without a timeline and the later ones."""
+        """Return the tree without timeline ``limit`` and the later ones."""
         return replace(
             self,
             histories={number: one for number, one in self.histories.items() if number < limit},
@@ -138,7 +139,7 @@ class Choice(NamedTuple):
 
 
 def choose(tree: Tree, leader: int = 0) -> Choice:
-    """Return it; ``leader`` is the timeline of a primary that holds the lock now, if any."""
+    """Choose the cluster's branch; ``leader`` is the current leader's timeline, if any."""
     present = tree.timelines
     free = 1 + max([1, leader, *present, *tree.histories, *(r.highest for r in tree.records)])
     told = sorted(one for one in tree.records if one.timeline in present)

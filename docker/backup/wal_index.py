@@ -1,4 +1,4 @@
-"""The archived WAL segments, as ranges without a gap.
+"""Index the archived WAL segments as ranges without a gap.
 
 A folder holds 256 segments, and is listed again only when it has changed.
 """

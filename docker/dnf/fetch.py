@@ -1,7 +1,7 @@
-"""Choose, download, prove and index RPMs: what joins dnf, rpmkeys and createrepo_c.
+"""Resolve, download, verify and index RPMs with dnf, rpmkeys and createrepo_c.
 
-What is asked comes as JSON on standard input (citadelle/airgap/dnf.py). What was chosen, or why
-nothing was, goes as JSON to standard output; dnf's progress goes to standard error.
+The request comes as JSON on standard input (citadelle/airgap/dnf.py). The chosen packages, or the
+error, go as JSON to standard output; dnf's progress goes to standard error.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ ADVICE = {
 
 
 class RefusedError(Exception):
-    """What the operator is told instead of a result."""
+    """An error whose message is shown to the operator."""
 
 
 def main() -> None:
@@ -133,9 +133,9 @@ def add_repository(base: dnf.Base, one: SimpleNamespace) -> dnf.repo.Repo:
 
 
 def pin(base: dnf.Base, key: SimpleNamespace, mirror: dnf.repo.Repo | None) -> Path:
-    """Keep of a publisher's file the keys that pinned fingerprints name, and nothing else.
+    """Import only the keys with pinned fingerprints from a publisher's key file.
 
-    With the login of ``mirror``, if that is where the file lies.
+    The download uses the login of ``mirror`` when the file is hosted there.
     """
     path = KEYS / f"RPM-GPG-KEY-{key.name}"
     if path.exists():
@@ -205,7 +205,7 @@ def file_name(package: Package) -> str:
 def download(
     base: dnf.Base, chosen: Sequence[Package], folder: Path, progress: MultiFileProgressMeter
 ) -> None:
-    """Bring the packages that are missing or spoilt; nothing there looks whole meanwhile."""
+    """Download the missing or corrupt packages, after removing the old index."""
     target = folder / PACKAGES
     clean(folder, {file_name(one) for one in chosen})
     size = MARGIN + sum(
@@ -224,7 +224,7 @@ def download(
 
 
 def clean(folder: Path, kept: set[str]) -> None:
-    """Leave of an earlier repository the packages that are chosen again, and no index."""
+    """Delete an earlier repository's index, and its packages that are no longer chosen."""
     for path in folder.iterdir():
         if path.is_file():
             path.unlink()
@@ -252,7 +252,7 @@ def prove(base: dnf.Base, package: Package, key: str | None) -> None:
 
 
 def unsigned(path: Path, key: str) -> str:
-    """Return what speaks against a file's signature by a pinned key; empty when nothing does."""
+    """Return why a file is not validly signed by a pinned key; empty when it is."""
     options = (f"--dbpath={TRUST / key}", "--define=_pkgverify_level all", "--verbose")
     argv = ("rpmkeys", *options, "--checksig", path)
     result = subprocess.run(argv, stdout=subprocess.PIPE, text=True, check=False)

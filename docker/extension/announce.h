@@ -1,5 +1,5 @@
 /*
- * What the files of this library ask of each other.
+ * This header declares what the files of the library share.
  *
  * A comment that starts with "Private:" marks each use of what PostgreSQL does not offer to
  * extensions, with its reason. Read them again for each major version.

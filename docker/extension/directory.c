@@ -1,5 +1,5 @@
 /*
- * Keeps the password of the account that searches the directory out of pg_hba.conf, whose line
+ * Keeps the password of the LDAP bind account (ldapbinddn) out of pg_hba.conf, whose line
  * PostgreSQL logs whole at each failed login. The line names this file instead.
  */
 #include "postgres.h"

@@ -1,4 +1,4 @@
-/* What a session would keep once its transaction commits, and what losing it does (state.c). */
+/* Lists the session state that would outlast a commit, and the effect of losing it (state.c). */
 #include "postgres.h"
 
 #include "access/genam.h"

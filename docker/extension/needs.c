@@ -1,5 +1,5 @@
 /*
- * Who met a limit of transaction pooling on this node within a day, for `invoke doctor` and the
+ * Lists the clients that hit a limit of transaction pooling here within a day, for `invoke doctor` and the
  * live page: JSON in the setting citadelle.session_needs, so that no database holds an object of
  * this library. It is in shared memory, and a restart empties it.
  */
@@ -120,7 +120,7 @@ show_needs(void)
 	return psprintf("[%s]", rows->data);
 }
 
-/* For who provokes them on purpose, as the tests of a running cluster do. */
+/* Clears recent entries, for callers that cause them on purpose, such as the cluster's tests. */
 static void
 forget_recent(int seconds, void *extra)
 {

@@ -1,5 +1,5 @@
 /*
- * Shows a filter the messages of a pooled connection, both ways (PostgreSQL manual, 53.7).
+ * Passes a pooled connection's messages through a filter, both ways (PostgreSQL manual, 53.7).
  *
  * PostgreSQL is handed one message at a time and reads only when its buffer is empty, so the input
  * filter runs once all earlier messages are processed. It runs in the middle of a read: it may
@@ -93,7 +93,7 @@ read_filtered(void *ssl, void *to, int most)
 {
 	int			count;
 
-	/* That of postgres_fdw. */
+	/* Other TLS connections, such as those of postgres_fdw, are not filtered. */
 	if (ssl != MyProcPort->ssl)
 		return next_read(ssl, to, most);
 	if (injected.cursor < injected.len)

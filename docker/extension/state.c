@@ -1,5 +1,5 @@
 /*
- * Session state in a transaction pool: refused, or dropped with a warning.
+ * Refuses session state in a transaction pool, or drops it with a warning.
  *
  * It is judged just before the commit, by what is really there (inventory.c): a function, SET LOCAL,
  * ON COMMIT DROP or a lock released in time need no rule of their own, and a refusal rolls back.
@@ -319,7 +319,7 @@ watch_state(void)
 	watching = seen.anything = seen.settings = seen.committed = true;
 }
 
-/* Once in a pool, a client would choose for the next ones. */
+/* The policy is fixed once the session is pooled: a change would affect later clients. */
 static bool
 check_policy(bool *value, void **extra, GucSource source)
 {

@@ -1,5 +1,5 @@
 /*
- * The protocol's prepared statements, in a transaction pool.
+ * Keeps protocol-level prepared statements correct in a transaction pool.
  *
  * PgBouncer shares named statements between clients. It answers a client's Parse itself where the
  * connection has that text, however old, and sends one unasked where it has not. PostgreSQL's check

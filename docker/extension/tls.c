@@ -1,5 +1,5 @@
 /*
- * TLS 1.3 for the cluster's own connections, whatever ssl_min_protocol_version leaves to clients.
+ * Requires TLS 1.3 of internal connections, whatever ssl_min_protocol_version allows clients.
  *
  * PostgreSQL has one minimum for all its addresses.  Clients come from the gateway, which calls
  * loopback from their own address; replicas and tools call the pod's address, and the superuser

@@ -1,10 +1,10 @@
-"""The succession of a silent primary, prepared beside Patroni in every PostgreSQL pod.
+"""The failover agent, which runs beside Patroni in every PostgreSQL pod for fast failover.
 
-A synchronous standby has every acknowledged write. When the primary neither serves nor keeps its
-lease, this program, in the standby's pod, takes the primary's lock for its node: Patroni does the
-rest. docs/succession.md says why nothing is lost; tests/unit/failover/test_model.py looks for a
-way to lose something.
+A synchronous standby has every acknowledged write. When the primary neither serves nor renews its
+lease, the standby's agent takes the leader lock for its node, and Patroni does the rest.
+docs/succession.md explains why no write is lost; tests/unit/failover/test_model.py searches for a
+counterexample.
 
-It has its pod's own identity, Patroni's, and needs nobody else. Killed, frozen or without etcd, it
-leaves the cluster to Patroni's lease, as if it were not there.
+The agent uses Patroni's credentials and needs no other service. If it is killed, frozen or cut off
+from etcd, failover falls back to the expiry of Patroni's lease.
 """

@@ -1,4 +1,4 @@
-"""Watch until the container ends."""
+"""Run the failover agent until the container stops."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 
 
 def main() -> None:
-    """Look, wait, look again."""
+    """Poll the primary for ever."""
     # Patroni's own format: one log for both.
     logging.basicConfig(format="%(asctime)s %(levelname)s: %(message)s", level=logging.INFO)
     settings = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))

@@ -1,4 +1,4 @@
-"""One node's readiness to succeed the primary."""
+"""Decide when this synchronous standby takes the leader lock from an unresponsive primary."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from failover.others import (
     touched_within,
 )
 
-# Between two looks at a primary that serves, and at etcd while there is nobody to succeed.
+# These are the polling intervals while the primary serves, and while this node is no candidate.
 REST_SECONDS = 0.5
 IDLE_SECONDS = 2.0
-# Between two looks at one that does not.
+# This is the polling interval while the primary does not serve.
 DOUBT_SECONDS = 0.1
-# What a lease may be older than Patroni's round: two busy cores, a slow line.
+# A lease may be renewed this much later than Patroni's loop_wait, on a busy machine or a slow link.
 LATE_SECONDS = 1
 # Our own node is well if its probe, one every two seconds, passed within this.
 PROBE_SECONDS = 5
 
 
 class Succession:
-    """One node's readiness to succeed the primary, and its patience."""
+    """One node's failover agent, which times the primary's silence."""
 
     def __init__(
         self, name: str, prefix: str, call: Callable[..., Any], ask: Callable[[str, str], str]
@@ -39,11 +39,11 @@ class Succession:
         self.served = ""  # the last primary that was seen to serve
         self.silent = self.gone = 0.0  # seconds without service; of those, the last without anybody
         self.said = ""
-        # Tells `invoke status` who is watched.
+        # This key tells `invoke status` which primary is being watched.
         self.sign = LeasedKey(call, f"{prefix}succession/{name}")
 
     def turn(self) -> float:
-        """Look once; return the seconds until the next look."""
+        """Check the primary once; return the seconds until the next check."""
         if not self.silent:
             self._look()
         primary, patience = self.keys.primary, self.keys.patience
@@ -55,7 +55,8 @@ class Succession:
         if not why:
             self._serves(primary)
             return REST_SECONDS
-        # Bounded: time that this very process was frozen for is no silence of the primary.
+        # The time is capped, so that a freeze of this process does not count as the primary's
+        # silence.
         spent = min(time.monotonic() - started, ANSWER_SECONDS) + DOUBT_SECONDS
         self.silent += spent
         self.gone = self.gone + spent if why == GONE else 0.0
@@ -72,11 +73,11 @@ class Succession:
         self.keys = read(self.call, self.prefix, certain=certain)
 
     def _stalled(self) -> str:
-        """Return why the primary serves nobody; nothing if we are no better, as on one storage."""
+        """Return why the primary is stalled; empty if our probe fails too, as on shared storage."""
         return self.keys.stalled if touched_within(PROBE_PASSED, PROBE_SECONDS) else ""
 
     def _late(self) -> float:
-        """Return the silence beyond our patience, in seconds; half of it is enough for GONE."""
+        """Return the seconds of silence beyond the timeout, which is halved for GONE."""
         patience = self.keys.patience
         return max(self.silent - patience, self.gone - patience / 2)
 
@@ -91,7 +92,7 @@ class Succession:
         self.sign.keep(primary)
 
     def _judge(self, evidence: str, *, silent: bool) -> None:
-        """Take the lock, or say what speaks against it; ``evidence`` is for the log."""
+        """Take the leader lock, or log what prevents it; ``evidence`` is for the log."""
         primary = self.keys.primary
         self._look(certain=True)
         if self.keys.primary == primary and self.name in self.keys.heirs:
@@ -103,17 +104,17 @@ class Succession:
                 self._say(obstacle, evidence)
                 return
             self.call("/kv/txn", self.keys.takeover(self.name))
-            # Not the answer, which may have been lost on its way.
+            # Read the keys again rather than rely on the reply, which may have been lost.
             self._look()
             taken = self.keys.primary == self.name
             self._say("verrou pris" if taken else "le verrou ou /sync vient de changer", evidence)
         self.silent = self.gone = 0.0
 
     def _obstacles(self, age: int | None, *, silent: bool) -> Iterator[str]:
-        """Yield why the primary is left to its lease, in French; others are asked last.
+        """Yield, in French, the reasons not to take the lock; the remote check comes last.
 
-        ``age`` is that of the lease, which does not count when nobody is there to renew it, nor
-        when the primary says itself that it is stalled.
+        ``age`` is the age of the leader's lease. It is None when nothing is left to renew the
+        lease, or when the primary itself reports that it is stalled.
         """
         keys, mine = self.keys, self.keys.priority(self.name)
         config = keys.json("config")
@@ -133,7 +134,7 @@ class Succession:
             yield f"{self.name} ne peut pas prendre sa place ({why})"
 
     def _alive(self, age: int, *, silent: bool) -> Iterator[str]:
-        """Yield why a lease of this age is not abandoned."""
+        """Yield the reasons to believe that the primary is alive, given its lease's age."""
         keys = self.keys
         if age < int(keys.json("config")["loop_wait"]) + LATE_SECONDS:
             yield "lien coupé entre nous, ou Patroni est à l'œuvre"
@@ -146,7 +147,7 @@ class Succession:
         return int(found.get("grantedTTL", 0)) - int(found["TTL"]) - 1
 
     def _say(self, text: str, evidence: str = "") -> None:
-        """Write one line, unless it was the last one; what varies is in ``evidence``."""
+        """Log a message unless it repeats the last one; details that vary go in ``evidence``."""
         if text != self.said:
             logging.info("succession : %s%s", f"{evidence} ; " if evidence else "", text)
         self.said = text

@@ -1,4 +1,4 @@
-"""What Patroni keeps in etcd, and the one transaction that changes it here."""
+"""Read Patroni's keys in etcd, and build the transaction that takes the leader lock."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-# A key of ours lives as long as this without the process that keeps it.
+# A leased key expires this long after its process stops renewing it.
 LEASE_SECONDS = 10
 
 
@@ -52,7 +52,7 @@ class Keys:
 
     @property
     def heirs(self) -> list[str]:
-        """The standbys that every commit of the primary waits for; none while any one would do."""
+        """The failover candidates: standbys that every commit waits for (none with a quorum)."""
         sync = self.json("sync")
         if sync.get("leader") != self.primary or sync.get("quorum"):
             return []
@@ -60,12 +60,12 @@ class Keys:
 
     @property
     def patience(self) -> float:
-        """Seconds of silence that .env allows a primary (SUCCESSION_SECONDS); 0: any."""
+        """The seconds of silence allowed to a primary (SUCCESSION_SECONDS); 0 means no limit."""
         return float(self.json("config").get("succession_seconds", 0))
 
     @property
     def long_patience(self) -> float:
-        """The same for one that may only be overloaded; HAProxy's `fall` is as many checks."""
+        """The timeout for a primary that may only be overloaded; it matches HAProxy's `fall`."""
         return 5 * max(self.patience, 2)
 
     @property
@@ -79,11 +79,11 @@ class Keys:
         return int(tags.get("failover_priority", 1))
 
     def takeover(self, node: str) -> dict[str, Any]:
-        """Return the transaction by which an heir takes the lock, unless anything has changed.
+        """Return the transaction by which a candidate takes the lock, unless the keys changed.
 
-        The new revision of ``sync``, whose value stays, makes an old primary fail that is about
-        to strike the heir from it. The lock comes first: Patroni learns of a transaction key by
-        key, and must not know the new revision while it still believes in its lock.
+        It rewrites ``sync`` with the same value, so an old primary that is about to remove the
+        candidate from it fails. The lock comes first: Patroni sees a transaction key by key, and
+        must not learn the new revision while it still believes that it holds the lock.
         """
         lock, sync = self.key("leader"), self.key("sync")
         lease = self.rows[f"members/{node}"]["lease"]
@@ -97,10 +97,10 @@ class Keys:
 
 
 def read(call: Callable[..., Any], prefix: str, *, certain: bool = False) -> Keys:
-    """Read Patroni's keys: any member's own view of them, or what etcd agrees on.
+    """Read Patroni's keys: one member's local view, or with ``certain`` a linearizable read.
 
-    The second waits for a leader, and asks for one every half second. A transaction does not: a
-    member that has not yet noticed the end of its leader sends it there (etcd 3.5).
+    A linearizable read waits for an etcd leader and retries every half second. A transaction does
+    not: a member that has not yet noticed its leader's death forwards it there (etcd 3.5).
     """
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
     body = {"key": encoded(prefix), "range_end": encoded(end), "serializable": not certain}
@@ -108,7 +108,7 @@ def read(call: Callable[..., Any], prefix: str, *, certain: bool = False) -> Key
 
 
 class LeasedKey:
-    """A key that ends with this process."""
+    """An etcd key that expires when this process stops renewing it."""
 
     def __init__(self, call: Callable[..., Any], key: str) -> None:
         self.call, self.key = call, encoded(key)
@@ -127,10 +127,10 @@ class LeasedKey:
 
 
 def encoded(text: str) -> str:
-    """Return a text as etcd's JSON gateway takes it."""
+    """Encode a text in base64 for etcd's JSON gateway."""
     return base64.b64encode(text.encode()).decode()
 
 
 def decoded(text: str) -> str:
-    """Return what :func:`encoded` was given."""
+    """Decode a base64 value from etcd's JSON gateway."""
     return base64.b64decode(text).decode()

@@ -1,4 +1,4 @@
-"""Those that are asked: etcd's members, and the pods, with Patroni's own certificates."""
+"""Query etcd's members and the PostgreSQL pods, with Patroni's own certificates."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-# What one answer may take: of a node, of an etcd member. Without a leader, which etcd replaces in 2
-# to 4 s (config/etcd), a member keeps a question until there is one: no need to ask again.
+# These are the timeouts for a node and for an etcd member. During an election, which takes 2 to 4 s
+# (config/etcd), a member holds a request until there is a leader, so no retry is needed.
 ANSWER_SECONDS = 0.5
 ETCD_SECONDS = 3.0
 # A member forgets a token that it was not shown for 300 s (etcd 3.5, simpleTokenTTLDefault); one
@@ -32,7 +32,7 @@ WAL_RECEIVED, PROBE_PASSED = Path("/run/patroni/wal-received"), Path("/run/patro
 
 
 def touched_within(path: Path, seconds: float) -> bool:
-    """Tell whether the monitor has seen that lately."""
+    """Tell whether a marker file was touched within the last ``seconds``."""
     return path.exists() and time.time() - path.stat().st_mtime < seconds
 
 
@@ -50,7 +50,7 @@ def _context(authority: str, certificate: str, key: str, _changed: int) -> ssl.S
 
 
 class Etcd:
-    """etcd's JSON gateway with Patroni's own user; when a member fails, the next one."""
+    """A client of etcd's JSON gateway as Patroni's user; it tries each member in turn."""
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self.hosts = deque[str](settings["hosts"])
@@ -90,7 +90,7 @@ class Etcd:
         if response.status == http.client.UNAUTHORIZED:
             self.expires = 0.0
         if response.status == http.client.BAD_REQUEST and path == LOGIN:
-            # Another one was delivered since: `start` starts this again, which reads it.
+            # The password was rotated: `start` restarts this program, which reads the new one.
             sys.exit(f"etcd : {answer.get('message', answer)}")
         if response.status != OK:
             raise ValueError(answer.get("message", answer))
@@ -98,7 +98,7 @@ class Etcd:
 
 
 class Nodes:
-    """What the pods say of themselves, asked with Patroni's own certificate."""
+    """A client for the health checks of the PostgreSQL pods."""
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self.rest, self.postgres = (

@@ -1,4 +1,4 @@
-"""PostgreSQL's log on disk: read from a position on, searched, kept within bounds.
+"""Read, search and prune PostgreSQL's log files.
 
 One JSON object a line: nothing that a client says can begin one. PostgreSQL names each file after
 the moment when it opened it, and never comes back to an earlier one.
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO
 
 DIRECTORY = Path("/var/log/citadelle")
-# What pgAudit wrote, as no client can say it: quotes inside a text are escaped.
+# This marks pgAudit's lines. A client cannot forge it, since quotes inside a string are escaped.
 TRAIL = b'"file_name":"pgaudit.c"'
 # A statement may be a gigabyte long: a longer line is cut, and still JSON.
 LONGEST = 1 << 16
@@ -86,10 +86,10 @@ def _cut(line: bytes, file: IO[bytes]) -> bytes:
 
 
 def bound(directory: Path, days: int, size: int) -> Iterator[str]:
-    """Remove what is older than some days, then what is too much (bytes); yield what went.
+    """Delete files older than ``days``, then shrink to ``size`` bytes; yield a message for each.
 
-    The largest day pays, its oldest file first: a flood costs no other day. All but the audit
-    trail goes first; the trail of that day only if that was not enough.
+    The largest day is pruned first, from its oldest file, so a flood costs no other day. That day's
+    audit trail is deleted only if deleting its other lines was not enough.
     """
     oldest = (datetime.now(UTC) - timedelta(days)).date().isoformat()
     for path in sorted(directory.glob("[0-9]*")):
@@ -109,10 +109,10 @@ def bound(directory: Path, days: int, size: int) -> Iterator[str]:
 
 
 def _victim(directory: Path, size: int) -> Path | None:
-    """Return what goes next, None when there is room; never the file that is being written.
+    """Return the next file to prune, never the open one; None when the log fits.
 
-    First what PostgreSQL said on its standard error, as each time that a session lacks memory: it
-    is no audit trail, and bears no suffix.
+    PostgreSQL's standard error files go first. They have no suffix and hold no audit trail, only
+    output such as that of sessions out of memory.
     """
     sizes = {path.name: path.stat().st_size for path in sorted(directory.glob("[0-9]*"))}
     if sum(sizes.values()) <= size:
@@ -129,7 +129,7 @@ def _victim(directory: Path, size: int) -> Path | None:
 
 
 def _keep_trail(path: Path) -> None:
-    """Reduce a file to what pgAudit wrote; its name sorts behind, for who has not read it yet."""
+    """Reduce a file to pgAudit's lines, under a name that sorts later so readers still see it."""
     part = path.with_suffix(".part")
     with path.open("rb") as source, part.open("wb") as target:
         while line := next_line(source):

@@ -1,6 +1,6 @@
-"""Keeps the log of the PostgreSQL beside it: shown, bounded, sent to the house's own collector.
+"""Print and prune the local PostgreSQL's log, and forward it to the site's syslog collector.
 
-Reads /etc/citadelle/log.ini. Alone in its container, whose packet filter knows one server.
+It reads /etc/citadelle/log.ini. Its container's packet filter allows only that collector.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ AUDIT, DAEMON = 13 * 8 + 6, 3 * 8 + 6
 
 
 class Collector:
-    """The house's collector, by syslog over TLS (RFC 5425): every line, at least once.
+    """Forward every line at least once by syslog over TLS (RFC 5425).
 
-    Syslog has no receipt: what a broken connection swallowed is sent again, from the last position
-    before which all had arrived for a while. Session and line number tell the same line again.
+    Syslog has no acknowledgement, so after a broken connection the lines are resent from the last
+    position known to have arrived. The session and line number identify duplicates.
     """
 
     def __init__(self, directory: Path, settings: configparser.SectionProxy, tls: Path) -> None:
@@ -46,7 +46,7 @@ class Collector:
         self.identity = tls / "syslog-client.crt", tls / "syslog-client.key"
 
     def run(self) -> NoReturn:
-        """Send what there is, for ever; say what keeps it from that."""
+        """Send the log for ever; report connection errors and reconnect."""
         where = self.settings["address"]
         while True:
             try:
@@ -87,7 +87,7 @@ class Collector:
         with part.open("w") as file:
             file.write(f"{name} {offset}")
             file.flush()
-            os.fsync(file.fileno())  # a power cut may keep the name, and lose what it names
+            os.fsync(file.fileno())  # else a power cut may leave an empty file
         part.rename(self.place)
 
     def message(self, line: bytes) -> bytes:
@@ -120,7 +120,7 @@ def _unsent(link: ssl.SSLSocket) -> int:
 
 
 def show(directory: Path) -> NoReturn:
-    """Print what PostgreSQL says from now on, but for the trail: `invoke trace` reads that."""
+    """Print new log lines, except the audit trail, which `invoke trace` reads."""
     last = max(names(directory), default="")
     reader = Reader(directory, last, (directory / last).stat().st_size)
     while True:
@@ -145,13 +145,13 @@ def say(words: str) -> None:
 
 
 def _end_all(found: threading.ExceptHookArgs) -> None:
-    """End with the first part that fails: the engine starts the whole again."""
+    """Exit when any thread fails, so that the engine restarts the container."""
     sys.excepthook(found.exc_type, found.exc_value or Exception(), found.exc_traceback)
     os._exit(1)
 
 
 def main() -> None:
-    """Do everything at once."""
+    """Start the threads that print, prune and forward the log."""
     settings = configparser.ConfigParser()
     settings.read_string(SETTINGS.read_text(encoding="utf-8"))
     parts: list[Callable[[], NoReturn]] = [

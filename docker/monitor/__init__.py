@@ -1,5 +1,5 @@
-"""What watches a node's own PostgreSQL, beside Patroni and with its identity (docs/reparation.md).
+"""The monitor of the local PostgreSQL, which runs with Patroni's identity (docs/reparation.md).
 
-It says in etcd when a primary no longer serves, ends the readers that would delay a promotion, and
-repairs a replica. Killed or frozen, it causes no failover and deletes nothing.
+It reports a stalled primary in etcd, terminates queries that would delay a promotion, and repairs a
+replica. If it is killed or frozen, it causes no failover and deletes nothing.
 """

@@ -1,4 +1,4 @@
-"""Each job in its thread, until one fails: `start` then starts all again."""
+"""Run each of the monitor's jobs in a thread; when one fails, exit so that `start` restarts all."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def _repeat(turn: Callable[[], float], ended: threading.Event) -> None:
 
 
 def main() -> None:
-    """Watch."""
+    """Start the jobs and wait until one fails."""
     logging.basicConfig(format="%(asctime)s %(levelname)s: moniteur : %(message)s", level="INFO")
     node, ended = Node(), threading.Event()
     probe, etcd = Probe(node), node.settings["etcd3"]

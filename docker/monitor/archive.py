@@ -1,4 +1,4 @@
-"""The WAL that this node keeps (docker/backup/keep-wal): deleted once archived, else sent."""
+"""Archive the WAL kept on this node (docker/backup/keep-wal), and delete it once archived."""
 
 from __future__ import annotations
 
@@ -23,16 +23,17 @@ KEPT = Path("/var/lib/citadelle/unarchived")
 # A segment, and where its timeline began.
 NAME = re.compile(r"[0-9A-F]{24}-([0-9A-F]+_[0-9A-F]+)?")
 PERIOD_SECONDS, STANDBY_SECONDS = 2.0, 10.0
-# For so long none of the missing segments must have arrived: while a node is absent, while one may
-# still be a primary (beyond pgBackRest's protocol-timeout), and for what the primary has skipped.
+# A node sends missing segments only after none has arrived for this long: when a node is absent,
+# when one may still be a primary (beyond pgBackRest's protocol-timeout), and when the primary has
+# skipped them.
 ABSENT_SECONDS, FORMER_SECONDS, SKIPPED_SECONDS = 10, 25, 120
 LOCK_SECONDS = 60
 
 
 class Archive:
-    """Run in a thread of its own: the repository may be away.
+    """Archive kept segments, in a separate thread because the repository may be unreachable.
 
-    One node at a time sends a segment: two who push it at once write to the same file.
+    Only one node pushes at a time: two pushes of one segment would write to the same file.
     """
 
     def __init__(self, node: Node, call: Callable[..., Any]) -> None:
@@ -41,7 +42,7 @@ class Archive:
         self._newest, self._timeline, self._due = "", 0, 0.0
 
     def turn(self, keys: Keys) -> float:
-        """Look once; return the seconds until the next look."""
+        """Run one check; return the seconds until the next one."""
         branch, leads = self._branch(keys), keys.primary == self.node.name
         if branch and leads and branch.tip != self._timeline:
             _mark_last(branch)
@@ -57,7 +58,7 @@ class Archive:
         return PERIOD_SECONDS
 
     def _branch(self, keys: Keys) -> Branch | None:
-        """Return the primary's, if this node is on it."""
+        """Return the primary's branch, if this node is on it."""
         own, primary = (keys.json(f"members/{name}") for name in (self.node.name, keys.primary))
         follows = keys.primary == self.node.name or own.get("replication_state") == "streaming"
         timeline = primary.get("timeline") if primary.get("role") == "primary" else None
@@ -65,7 +66,7 @@ class Archive:
         return repository.local_branch(int(own["timeline"])) if same else None
 
     def _missing(self, files: list[Path]) -> list[Path]:
-        """Delete those that the repository has, or has expired; return the others."""
+        """Delete the segments that the repository has or has expired; return the others."""
         archived = repository.archived()
         folders = {path.name[:16] for path in files}
         there = {name.partition("-")[0] for one in folders for name in archived.names(one)}
@@ -82,7 +83,7 @@ class Archive:
         keys: Keys,
         since: dict[bool, tuple[list[Path], float]],
     ) -> list[Path]:
-        """Return those that no primary is sending."""
+        """Return the missing segments that no primary is sending."""
         tip, now, late = f"{branch.tip:08X}", time.monotonic(), []
         passed = self._newest if self._newest.startswith(tip) else ""
         for earlier, seconds in ((True, self._patience(keys)), (False, SKIPPED_SECONDS)):
@@ -117,7 +118,7 @@ class Archive:
 
 
 def _own(files: Iterable[Path], branch: Branch) -> list[Path]:
-    """Delete those of another branch, whose names may be ours one day; return the others."""
+    """Delete other branches' segments, whose names ours may reuse; return the rest."""
     found = []
     for path in files:
         began, start = path.name[25:].replace("_", "/"), branch.start(int(path.name[:8], 16))
@@ -148,7 +149,7 @@ def _push(path: Path) -> None:
 
 
 def _mark_last(branch: Branch) -> None:
-    """After a switch record the rest is padding: if that never came, nobody marked the segment."""
+    """Mark the last segment before a fork as ready, in case its padding never arrived."""
     wal = PGDATA / "pg_wal"
     for timeline, end in branch.ends.items():
         last = wal_index.name(timeline, end // SEGMENT_BYTES - 1)

@@ -1,4 +1,4 @@
-"""What the monitor knows, for the standby and `invoke status` in etcd, and for Prometheus."""
+"""Publish the node's health: in etcd for the standby and `invoke status`, and for Prometheus."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from monitor.readers import Readers
 from monitor.repair import Repair
 
 PERIOD_SECONDS = 1.0
-# So many times the patience while Patroni stops or restarts it: the last checkpoint may be long.
+# The timeout is multiplied by this during a stop or restart, whose checkpoint may be long.
 STOPPING = 30
 # Served by docker/overrides/api.py.
 METRICS = Path("/run/patroni/metrics")
 
 
 class Health:
-    """Touches no disk and no PostgreSQL: it must go on when they are blocked."""
+    """Publish health without using the disk or PostgreSQL, either of which may be blocked."""
 
     def __init__(
         self, call: Callable[..., Any], probe: Probe, readers: Readers, repair: Repair
@@ -36,7 +36,7 @@ class Health:
         self._said: dict[str, Any] = {}
 
     def turn(self) -> float:
-        """Read etcd and write there; return the seconds until the next time."""
+        """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
         self.readers.synchronous = self.node.name in self.keys.heirs
         now = {
@@ -61,7 +61,7 @@ class Health:
         return PERIOD_SECONDS
 
     def _stalled(self) -> str:
-        """Return where the probe of a primary has failed for too long; until it passes again."""
+        """Return the step at which a primary's probe has failed too long, until it passes."""
         passes, self._passes = self._passes, self.probe.passes
         own = self.keys.json(f"members/{self.node.name}")
         running = (own.get("role"), own.get("state")) == ("primary", "running")
@@ -71,13 +71,13 @@ class Health:
             return ""
         if self.readers.locks.holder():  # the sessions that are open still commit
             self._failing = 0.0
-        # In turns: time that the whole pod was frozen for does not count.
+        # Time is counted in iterations, so a freeze of the whole pod does not count.
         self._failing += PERIOD_SECONDS
         patience = self.keys.long_patience * (1 if running else STOPPING) + PROBE_SECONDS
         return self._said.get("stalled") or (self.probe.step if self._failing >= patience else "")
 
     def _metrics(self, own: dict[str, Any]) -> str:
-        """Of a stall, every node speaks: the stalled one may not answer Prometheus."""
+        """Return the metrics. Every node reports stalls, as a stalled one may not be scraped."""
         stalled = (
             f'citadelle_primary_stalled{{node="{node}"}} {int(bool(row.get("stalled")))}\n'
             for node, row in self.keys.below("health/").items()

@@ -1,4 +1,4 @@
-"""The primary records that its timeline is the cluster's, and which numbers are taken.
+"""Record that the primary's timeline is the cluster's, and which timeline numbers are taken.
 
 In the repository, for restores (docker/backup/timelines.py); in etcd, for the next promotion
 (docker/overrides/promotion.py).
@@ -24,12 +24,12 @@ from monitor.node import PGDATA, Node
 
 # The repository is read at each change of the members' timelines or of the pause; else so often.
 PERIOD_SECONDS, RETRY_SECONDS, REST_SECONDS = 1.0, 5.0, 60.0
-# An error on a standby.
+# This query fails on a standby.
 TIMELINE = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8) AS timeline"
 
 
 class History:
-    """Run in a thread of its own: the repository may be away."""
+    """Record timelines, in a separate thread because the repository may be unreachable."""
 
     def __init__(self, node: Node, call: Callable[..., Any]) -> None:
         self.node, self.call = node, call
@@ -37,7 +37,7 @@ class History:
         self._due = 0.0
 
     def turn(self, keys: Keys) -> float:
-        """Look once; return the seconds until the next look."""
+        """Run one check; return the seconds until the next one."""
         if not keys.text("initialize"):
             return PERIOD_SECONDS
         if keys.primary != self.node.name:
@@ -92,7 +92,7 @@ class History:
 
 
 def _complete(own: int, missing: set[int]) -> None:
-    """Send history files: a plain PostgreSQL looks no further than the first that is absent."""
+    """Push missing history files: plain PostgreSQL stops looking at the first absent one."""
     branch = repository.local_branch(own)
     for number in sorted(missing, reverse=True):
         file = PGDATA / f"pg_wal/{number:08X}.history"

@@ -1,7 +1,7 @@
-"""Logins that wait for a lock on a catalog: no reason for a failover.
+"""Unblock logins that wait for a catalog lock, which is no reason for a failover.
 
-A request for an exclusive lock, as by VACUUM FULL, makes every later one wait behind it. While it
-only waits itself, it is cancelled; who holds a lock is named, and left alone.
+A request for an exclusive lock, as by VACUUM FULL, makes every later request wait behind it. It is
+cancelled while it is still waiting; a session that holds the lock is only reported.
 """
 
 from __future__ import annotations
@@ -18,11 +18,12 @@ from monitor.node import PGDATA, Connection
 from monitor.probe import Probe
 
 PERIOD_SECONDS = 1.0
-# Since the probe last passed; how long a sighting holds; how long a cancellation is shown.
+# These are how late the probe must be, how long a blocked login counts as seen, and how long a
+# cancellation is reported.
 LATE_SECONDS, SEEN_SECONDS, SHOWN_SECONDS = 4, 5, 3600
 LOGIN_WAITS = re.compile(rb"postgres: \S+ \S+ postgres \[local\] (authentication|startup) waiting")
-# No view, nor regclass: they would read the catalogs in question. A session that logs in has no
-# database yet. Of the statement only its first word, which holds no secret.
+# The query uses no view or regclass, which would read the locked catalogs. A session that is
+# logging in has no database yet. Only a statement's first word is read, since it holds no secret.
 QUEUE = r"""
 WITH locks AS (SELECT * FROM pg_lock_status() WHERE locktype = 'relation' AND relation < 16384),
     sessions AS (SELECT * FROM pg_stat_get_activity(NULL) WHERE datid IS NOT NULL)
@@ -37,7 +38,7 @@ CATALOGS = "SELECT oid, relname FROM pg_class WHERE oid < 16384 AND relkind IN (
 
 
 class Locks:
-    """`turn` needs no session; `relieve` is given one that was open before."""
+    """Detect blocked logins: `turn` needs no session, and `relieve` uses one opened earlier."""
 
     def __init__(self, probe: Probe) -> None:
         self.probe = probe
@@ -50,7 +51,7 @@ class Locks:
         return time.monotonic() > self.probe.passed + LATE_SECONDS
 
     def turn(self) -> float:
-        """Look at the titles of the processes; return the seconds until the next look."""
+        """Look for blocked logins in process titles; return the seconds until the next check."""
         for title in Path("/proc").glob("[0-9]*/cmdline") if self._late() else ():
             with suppress(OSError):
                 if LOGIN_WAITS.match(title.read_bytes()):

@@ -1,4 +1,4 @@
-"""This node: its settings, and the ways to its PostgreSQL and to Patroni."""
+"""Read this node's settings, and connect to PostgreSQL and Patroni."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ OPTIONS = (
     " -c log_disconnections=off -c pgaudit.log=ddl,role"
 )
 ANSWER_SECONDS = 10
-# Without WAL it would wait for the repository; that this WAL is gone by the end says nothing.
+# Without -Xfetch the trial would wait for the repository. WAL recycled meanwhile is not a failure.
 TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
 WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 READ_FILES = r"""
@@ -43,7 +43,7 @@ SELECT count(pg_read_binary_file(path, 0, 0, true)) FROM files WHERE NOT folder
 
 
 class Node:
-    """As patroni.yml describes it now: `invoke rotate` changes its passwords."""
+    """The node as patroni.yml describes it now; `invoke rotate` changes its passwords."""
 
     def __init__(self) -> None:
         self.settings = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))
@@ -119,7 +119,7 @@ class Node:
         return " ".join(done.stderr.split())[-200:] or f"code {done.returncode}"
 
     def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
-        """Return the status of a GET to Patroni, or of an ``order``."""
+        """Return the HTTP status of a GET to Patroni, or of a POST of ``order``."""
         rest = self.settings["restapi"]
         port = int(rest["listen"].rpartition(":")[2])
         context = tls(*self._files)

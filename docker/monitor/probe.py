@@ -1,4 +1,4 @@
-"""Whether a client could connect and commit here. It writes no WAL on an idle cluster."""
+"""Check that a client could connect and commit here, without writing WAL on an idle cluster."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from psycopg.rows import DictRow
 from monitor.node import PGDATA, Connection, Node
 
 PERIOD_SECONDS = 2.0
-# A slow login is still one: the patience of .env judges it, not a time-out.
+# A slow login still counts: the failover timeout of .env judges it, not a connection timeout.
 LOGIN_SECONDS = 1800
-# Refusals of a server that is full: the standby would soon be as full.
+# These errors mean a saturated server. A failover would not help: the standby would fill up too.
 BUSY = re.compile("too many clients|connection slots|out of (shared )?memory")
-# Refusals that speak of the data, not of the settings or of the load.
+# These errors point to damaged data, not to the settings or the load.
 DAMAGE = re.compile(
     r"(?:FATAL|PANIC): +(?!.*Too many open files)(.*(?:could not (?:read|open|find|access status)"
     r"|invalid (?:page|data)|incorrect checksum|corrupt|cache lookup|zero page|not a btree"
@@ -44,7 +44,7 @@ COMMIT = "SELECT pg_logical_emit_message(true, 'citadelle', '')"
 
 
 class Probe:
-    """Run in a thread of its own, which a disk may block for ever; ``step`` says where it is."""
+    """The probe, in its own thread since a disk may block it; ``step`` names the current check."""
 
     def __init__(self, node: Node) -> None:
         self.node, self.step = node, ""
@@ -91,9 +91,9 @@ class Probe:
         self.served = not self._last["standby"]
 
     def _write(self, connection: Connection) -> None:
-        """No WAL was flushed lately: because nobody writes, or because nobody can."""
+        """Test the disk when no WAL was flushed lately, to tell idle from blocked."""
         self.step = "son disque n'écrit plus"
-        # Without a name, so in no backup; kept, so that no metadata are written, as for WAL.
+        # The file is unnamed, so no backup copies it, and stays open, so no metadata is written.
         self._file = self._file or tempfile.TemporaryFile(dir=PGDATA)  # noqa: SIM115
         os.pwrite(self._file.fileno(), b"\0", 0)
         os.fdatasync(self._file.fileno())

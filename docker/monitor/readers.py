@@ -1,4 +1,4 @@
-"""A standby's replay: how it goes, and the readers who must stop holding it back."""
+"""Track a standby's WAL replay, and terminate the queries that must stop blocking it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from monitor.locks import Locks
 from monitor.node import PGDATA, Connection, Node
 
 PERIOD_SECONDS, IDLE_SECONDS = 0.25, 2.0
-# What a reader may leave the synchronous standby to replay before its promotion.
+# A query may hold back at most this much replay on the synchronous standby.
 BACKLOG_BYTES = 256 * 2**20
 # Touched by `invoke switchover`.
 SWITCHOVER, SWITCHOVER_SECONDS = Path("/run/patroni/switchover"), 15
@@ -45,7 +45,7 @@ WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_r
 
 
 class Readers:
-    """Run in a thread of its own; ``synchronous`` is told to it."""
+    """Watch the replay in a separate thread; `Health` sets ``synchronous``."""
 
     def __init__(self, node: Node, locks: Locks) -> None:
         self.node, self.locks, self.synchronous = node, locks, False
@@ -59,7 +59,7 @@ class Readers:
         return self._replay if time.monotonic() < self._seen + 5 * IDLE_SECONDS else {}
 
     def turn(self) -> float:
-        """Look once; return the seconds until the next look."""
+        """Run one check; return the seconds until the next one."""
         try:
             self._connection = self._connection or self.node.connect()
             self._look(self._connection)

@@ -1,4 +1,4 @@
-"""A replica that does not follow: missing WAL first, then a restart, a new copy last."""
+"""Repair a replica that stopped replicating: fetch missing WAL, then restart, then copy anew."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ if TYPE_CHECKING:
     from monitor.replica import Replica
 
 PERIOD_SECONDS = 2.0
-# Without any progress: before the archive is read, and before each further step.
+# After this long without progress the archive is read, and then each further step is taken.
 FETCH_SECONDS, STUCK_SECONDS = 8, 40
 RESTART, DELTA, FULL = "redémarrage", "restauration delta", "copie du primaire"
-# Long work that begins again more often than this fails each time.
+# A long operation that restarts more often than this is taken to be failing.
 MOST_WORKERS = 6
 COPIES_A_DAY, DAY_SECONDS = 4, 86400
-# Until Patroni says in etcd that it copies.
+# The copy lock lasts long enough for Patroni to report the copy in etcd.
 CLAIM_SECONDS = 60
 COPYING, ANOTHER = "creating replica", "un autre nœud se recopie d'abord"
 
 
 class Repair:
-    """``doing`` and ``blocked`` say, in French, what is under way and why nothing more is."""
+    """A replica's repair; ``doing`` and ``blocked`` give its step and obstacle, in French."""
 
     def __init__(self, name: str, prefix: str, call: Callable[..., Any], replica: Replica) -> None:
         self.name, self.prefix, self.call, self.replica = name, prefix, call, replica
@@ -38,7 +38,7 @@ class Repair:
         self._stuck = 0.0
 
     def turn(self, keys: Keys) -> float:
-        """Look once; return the seconds until the next look."""
+        """Run one check; return the seconds until the next one."""
         if self.replica.follows() or keys.primary == self.name:
             self._end()
         elif not (timeline := self._timeline(keys)):
@@ -55,7 +55,8 @@ class Repair:
                 self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
                 self.doing = self.doing or "recherche du WAL manquant"
-            # Never who may be promoted: it would wait for the repository.
+            # A failover candidate never reads the archive: its promotion would wait for the
+            # repository.
             self.replica.fetch(timeline if self.doing and self.name not in keys.heirs else 0)
             if self._stuck >= STUCK_SECONDS:
                 self._stuck = 0.0
@@ -85,7 +86,7 @@ class Repair:
         return bool(new or working)
 
     def _next_step(self, primary: str) -> str:
-        """Take it, or return why not."""
+        """Take the next repair step, or return why it cannot be taken."""
         steps = (RESTART, DELTA, FULL) if self.replica.archives else (RESTART, FULL)
         step = next((step for step in steps if step not in self._tried), "")
         if not step:
@@ -135,7 +136,7 @@ class Repair:
         return error and f"{keys.primary} ne se laisse pas copier ({error})"
 
     def _claim(self, keys: Keys, times: list[float]) -> bool:
-        """Take the turn and count the copy, unless another has it or the roles have changed."""
+        """Take the copy lock and count the copy, unless it is held or the roles have changed."""
         if keys.text("copying") not in ("", self.name):
             return False
         lease = self.call("/lease/grant", {"TTL": CLAIM_SECONDS})["ID"]

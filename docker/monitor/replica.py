@@ -1,4 +1,4 @@
-"""What a repair sees of the local replica, and what it can do to it."""
+"""Inspect the local replica and carry out the steps of a repair on it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
 NOSYNC = Path("/run/patroni/nosync")
 # Mounted when machines.yml gives the WAL a disk.
 WAL_DISK = Path("/var/lib/wal")
-# From then on `delta-restore` waits before each.
+# After this many copies, `delta-restore` waits before each new one.
 MOST_COPIES = 3
 # A repository that is away is waited for as long as a copy would take.
 COPY_BYTES_PER_SECOND = 100e6
@@ -38,7 +38,7 @@ PARTIAL_BYTES = 16 * 2**20
 # A program that fails as it starts is no work in progress.
 WORK_SECONDS = 5
 FREE_BYTES = 2**30
-# Longer than a walreceiver that fails lasts.
+# A failing walreceiver exits sooner than this.
 STREAM_SECONDS = 15
 
 
@@ -91,7 +91,7 @@ def _disk_problem() -> str:
 
 
 class Replica:
-    """The local PostgreSQL, whatever its state."""
+    """The local PostgreSQL as a repair sees it, whether or not it is running."""
 
     def __init__(self, probe: Probe, readers: Readers) -> None:
         self.probe, self.readers, self.archives = probe, readers, readers.node.archives
@@ -99,7 +99,7 @@ class Replica:
         self._followed = time.monotonic()
 
     def follows(self) -> bool:
-        """Tell whether it streams and replays; a walreceiver that fails lasts no two looks."""
+        """Tell whether it streams and replays, with the same walreceiver as at the last check."""
         last, now = self._last, self.readers.replay
         self._last = now
         if self.refuses():
@@ -122,7 +122,7 @@ class Replica:
         return bool(self.probe.refused)
 
     def broken(self) -> bool:
-        """Tell whether more than silence speaks against its data: a refusal, or no stream."""
+        """Tell whether there is evidence of damage: refused sessions, or no WAL streaming."""
         return self.refuses() or not _streams()
 
     def resign(self) -> None:
@@ -130,7 +130,7 @@ class Replica:
         NOSYNC.touch()
 
     def activity(self) -> tuple[set[str], set[int]]:
-        """Return marks, of which a new one is progress; and the processes at long work."""
+        """Return progress markers (a new one means progress) and the PIDs of long operations."""
         marks, workers = {str(self._last.get("replayed"))}, set()
         for process, title in _processes():
             # « postgres: NAME: startup », then « recovering SEGMENT » once files are synced.
@@ -160,7 +160,7 @@ class Replica:
             FETCH.unlink(missing_ok=True)
 
     def repaired(self) -> None:
-        """Forget what was tried."""
+        """Clear the repair's marker files."""
         self._followed = time.monotonic()
         for path in (FETCH, DELTA, COPIES, NOSYNC):
             path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""The backup repository, from a PostgreSQL pod. It may be away: everything raises OSError."""
+"""Access the backup repository from a PostgreSQL pod; calls raise OSError if it is unreachable."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from monitor.node import PGDATA
 
 # pgBackRest's exit codes: no WAL, another cluster's, unlike the segment that is there.
 REFUSALS = (29, 44, 45, 46)
-# It takes one sender at a time.
+# The repository accepts one sender at a time, and gives the others this exit code.
 LOCKED, LOCKED_SECONDS, RETRY_SECONDS = 50, 30, 0.2
 
 
@@ -57,7 +57,7 @@ class Archived(NamedTuple):
 
 
 def archived() -> Archived:
-    """Return where it is."""
+    """Return the current version's archive folder and the oldest segment that a backup needs."""
     found = _info()
     current = found["archive"][-1]
     saved = [b["archive"]["start"] for b in found["backup"] if b["database"] == current["database"]]
@@ -83,6 +83,6 @@ def last_backup(branch: Branch) -> str:
 
 
 def local_branch(timeline: int) -> Branch:
-    """Return the way to a timeline that this node is on."""
+    """Return the branch of a timeline that this node is on, from its history file."""
     history = PGDATA / f"pg_wal/{timeline:08X}.history"
     return Branch(timeline, forks(history.read_text() if timeline > 1 else ""))

@@ -1,7 +1,8 @@
-"""What a rewound node replays first is its own WAL, which pg_rewind deletes.
+"""Preserve the WAL that a rewound node replays first, which pg_rewind would delete.
 
-It keeps the segments from the last common checkpoint's record on, not from its redo point; the new
-primary has recycled those, and the repository may be away. Used by docker/overrides/rejoin.py.
+pg_rewind keeps segments from the last common checkpoint's record on, not from its redo point. The
+new primary has recycled the earlier ones, and the repository may be unreachable.
+docker/overrides/rejoin.py uses this module.
 """
 
 from __future__ import annotations

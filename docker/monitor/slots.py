@@ -1,6 +1,6 @@
-"""A former primary gives up its logical slots: PostgreSQL then copies the new primary's.
+"""Drop a former primary's logical slots, so that PostgreSQL synchronises the new primary's.
 
-It would not while one of the same name is there, which would also keep WAL for ever.
+A local slot of the same name would prevent that, and would also retain WAL for ever.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ WHERE failover AND NOT synced AND NOT active
 
 
 def turn(node: Node) -> float:
-    """Look once; return the seconds until the next look."""
+    """Run one check; return the seconds until the next one."""
     with suppress(psycopg.Error), node.connect() as connection:  # the probe tells of a failure
         if connection.execute("SHOW wal_level").fetchall()[0]["wal_level"] != "logical":
             return UNUSED_SECONDS

@@ -1,4 +1,4 @@
-"""What we change in Patroni (docs/differences.md), each change checked against what it replaces.
+"""Our patches to Patroni (docs/differences.md), each checked against the code that it replaces.
 
 Patroni's api.py and dcs/etcd3.py end with an import of these modules, and the image's build imports
 both: it fails when a name is gone, or a method has other parameters.

@@ -1,4 +1,4 @@
-"""Patroni's REST API, whose /metrics also has those of the monitor (docker/monitor).
+"""Add the metrics of the monitor (docker/monitor) to Patroni's, and speed up its health checks.
 
 Its health checks do not ask a replica for its timeline: while no leader is known, Patroni opens a
 replication connection for each, on the very node that is about to be promoted.
@@ -29,7 +29,7 @@ def _with_metrics(
 
 
 def _health_check(handler: RestApiHandler, *more: object, **named: object) -> None:
-    """Elections and /metrics go by other methods, and get the timeline of the moment."""
+    """Flag a health check; elections and /metrics use other methods and get a fresh timeline."""
     token = _checking.set(True)
     try:
         _get(handler, *more, **named)

@@ -1,11 +1,9 @@
-"""etcd for Patroni and patronictl: who is there and how each is, not where he lives or what to run.
+"""Make Patroni and patronictl trust etcd for cluster state, but not for addresses or commands.
 
-Whoever holds a member of etcd, or Patroni's password there, writes what every pod reads, and
-Patroni 4.1.5 believes all of it: commands (``restore_command``, ``create_replica_methods``), the
-name of a parameter that goes on after a line break, an address to which it then shows passwords.
-
-Here a value is believed where patroni.yml expects one: the settings that it shares, and what its
-members say of themselves.
+An attacker with an etcd member, or Patroni's etcd password, can write what every pod reads, and
+Patroni 4.1.5 trusts all of it: commands (``restore_command``, ``create_replica_methods``), a
+parameter name with a line break, or an address to which it then sends passwords. Here a value is
+accepted only where patroni.yml expects one: the shared settings, and the state of its members.
 """
 
 from __future__ import annotations
@@ -71,7 +69,7 @@ def _noted(dcs: Etcd3, request: Callable[..., object], *arguments: object) -> ob
 
 
 def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
-    """Refuse an etcd without users: it has lost its data, and the first to come would lead."""
+    """Refuse an etcd without users: it has lost its data, and any node could become leader."""
     if dcs._without_users:
         dcs.retry(dcs._client.authenticate)
     found = _load(dcs, path)

@@ -1,4 +1,4 @@
-"""What a pod accepts of the values that it reads in etcd; etcd3.py applies it."""
+"""Filter the values that a pod reads from etcd; etcd3.py applies these filters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A logical consumer is never ahead of the standby that would succeed.
+"""Keep logical replication consumers from getting ahead of the failover candidate.
 
 After a failover it would resume beyond the fork, and miss the new primary's first commits.
 PostgreSQL holds it back for the slots of synchronized_standby_slots, which Patroni 4.1 does not

@@ -1,4 +1,4 @@
-"""A promotion takes a timeline number that no node has used; a damaged standby is not synchronous.
+"""Promote onto an unused timeline number, and keep a damaged standby from being synchronous.
 
 PostgreSQL takes the first number without a history file, and reads no archive for it here
 (docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one.
@@ -40,7 +40,7 @@ def _skip_taken(loop: Ha) -> bool:
 
 
 def _start_on_own_timeline(server: Postgresql, *more: object, **named: object) -> object:
-    """After a promotion that was cut short, a standby would take an empty file for its target."""
+    """Delete an interrupted promotion's empty history files, which a standby would follow."""
     own, files = _histories(server)
     for number in files:
         if number > own:

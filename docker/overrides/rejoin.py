@@ -1,4 +1,4 @@
-"""A former primary rejoins without the repository, and keeps the WAL that this lacks.
+"""Let a former primary rejoin without the repository, and keep the WAL not yet archived.
 
 Before crash recovery, Patroni 4.1 archives what waits and forgets what was archived; before
 pg_rewind it therefore archives nearly all again, and goes on when that fails. Here the marks
@@ -35,7 +35,7 @@ def _recover_with_marks(rewind: Rewind) -> object:
 
 
 def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
-    """A rewind that fails halfway leaves no usable data; Patroni asks again at its next round."""
+    """Skip a rewind that would fail halfway and ruin the data; Patroni retries later."""
     with suppress(psycopg.Error):  # Patroni looks at the connection itself
         if error := Node().unreadable(leader.name, relations=False):
             logging.error("pas de pg_rewind depuis %s : %s", leader.name, error)
@@ -53,7 +53,7 @@ def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
 
 
 def _write_a_record(primary: str) -> None:
-    """A rewound node opens once it has replayed up to the primary's insert position.
+    """Write a WAL record on the primary: a rewound node must replay to its insert position.
 
     After a WAL switch that is past a page header, which an idle primary sends with its next record.
     """

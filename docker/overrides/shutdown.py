@@ -1,4 +1,4 @@
-"""A primary that steps down loses no time that clients would wait for.
+"""Remove Patroni's needless delays when a primary steps down, since clients wait for them.
 
 Patroni 4.1 first runs two ``postgres -C`` that only a standby cluster needs (``demote`` in ha.py).
 It then looks at a stopping PostgreSQL once a second; and when it sees the shutdown checkpoint while

@@ -1,4 +1,4 @@
-"""Shares a pooler's connections between its databases, by need.
+"""Share a pooler's server connections between its databases according to demand.
 
 PgBouncer bounds each pool, never their sum. This sets the one size of all pools, default_pool_size,
 to the largest that keeps the sum within what they share (max-min fairness). A RELOAD puts back the
@@ -20,7 +20,7 @@ from pathlib import Path
 
 CONFIGURATION = Path("/etc/citadelle/pools.ini")
 PERIOD_SECONDS = 0.2
-# A pooler that was told to end once its clients have left also waits for this console.
+# The console session is reopened regularly, since a graceful shutdown also waits for it to end.
 SESSION_SECONDS, GAP_SECONDS = 60, 0.5
 # server_idle_timeout: as in pgbouncer.ini, and while clients wait for what idle pools hold.
 IDLE_SECONDS, SHORT_SECONDS = 600, 1
@@ -68,10 +68,10 @@ def session_level(sides: Sequence[Sequence[Pool]], ceiling: int, shared: int) ->
 def orders(
     sides: Sequence[Sequence[Pool]], floor: int, ceiling: int, shared: int, *, short: bool = False
 ) -> list[str]:
-    """Return what the console is told; the pools of the primary and of the replicas are apart."""
+    """Return the console commands; the primary's pools and the replicas' are counted apart."""
     pools = [one for side in sides for one in side]
     fair = min(level(side, floor, ceiling, shared) for side in sides)
-    # No more than anybody asks for: all may wake before the next look.
+    # The size is capped at current demand, because all pools may wake before the next check.
     size = max(floor, min(fair, max((one.held + one.waiting for one in pools), default=0)))
     short |= fair < ceiling and any(one.waiting and one.held >= fair for one in pools)
     # A pool whose clients never let a connection rest only shrinks by closing them all.
@@ -92,7 +92,7 @@ class Console:
         list(self._answer())
 
     def ask(self, order: str) -> list[dict[str, str]]:
-        """Return the rows of an order (PostgreSQL manual, 53.7); none if it is refused."""
+        """Return a command's rows (PostgreSQL manual, 53.7); none if it is refused."""
         self._send(b"Q", order.encode() + b"\0")
         names, rows = [], []
         for kind, body in self._answer():
@@ -125,7 +125,7 @@ class Console:
 
 
 def _share(file: configparser.RawConfigParser, written: float) -> None:
-    """Look and order, until the file changes or the session has lasted."""
+    """Resize the pools until the configuration changes or the console session times out."""
     section, sessions = file["pools"], file["sessions"]
     room = [int(sessions[key]) for key in ("ceiling", "shared")]
     session_sides = [set(json.loads(sessions[key])) for key in SIDES]
@@ -155,7 +155,7 @@ def _share(file: configparser.RawConfigParser, written: float) -> None:
 
 
 def main() -> None:
-    """Share, as long as there is something to share."""
+    """Resize the pools for ever, whenever there are several databases."""
     while True:
         with suppress(OSError):  # PgBouncer starts, or files are being delivered
             written, file = CONFIGURATION.stat().st_ctime, configparser.RawConfigParser()

@@ -1,4 +1,4 @@
-"""Sends on, under TLS, the cancel requests that PgBouncer writes in clear.
+"""Forward over TLS the cancel requests that PgBouncer sends in clear text.
 
 The pod's packet filter (config/pgbouncer/nftables.conf.j2) stops each one, and logs it here with
 the names of the servers that may have the session. This is also the pod's first process, which
@@ -47,12 +47,12 @@ class Request(NamedTuple):
 
 
 def main() -> None:
-    """Send on what the filter logs, for ever; the servers' authority comes by standard input."""
+    """Forward the requests that the filter logs, for ever; the CA comes on standard input."""
     tls = ssl.create_default_context(cadata=sys.stdin.read())
     tls.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Without a word before TLS, PostgreSQL 17 asks what will be spoken (`sslnegotiation=direct`).
+    # PostgreSQL 17 requires ALPN when TLS starts directly (`sslnegotiation=direct`).
     tls.set_alpn_protocols(["postgresql"])
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel buries them
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
     forward(read(next_message(listen())), tls)
 
 
@@ -68,9 +68,9 @@ def listen() -> socket.socket:
 
 
 def next_message(log: socket.socket) -> bytes:
-    """Return each message, in a process of its own."""
+    """Fork for each logged message, and return it in the child; the parent never returns."""
     while True:
-        # Too many at once for the log: PgBouncer gives up what is lost here.
+        # The log may overflow; PgBouncer then times out the lost requests.
         with contextlib.suppress(OSError):
             message = log.recv(MESSAGE_BYTES)
             if _fork() == 0:
@@ -126,7 +126,7 @@ def forward(request: Request, tls: ssl.SSLContext) -> None:
 
 
 def send(request: Request, server: str, tls: ssl.SSLContext) -> None:
-    """Give the request to a server that proves its name; it answers by closing."""
+    """Send the request to a server whose name is verified, and wait for it to close."""
     try:
         with (
             socket.create_connection(request.to, SECONDS) as plain,

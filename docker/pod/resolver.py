@@ -1,4 +1,4 @@
-"""Keeps the packet filter on the current addresses of the servers that are given by name.
+"""Keep the packet filter up to date with the addresses of servers that are given by DNS name.
 
 ``load`` makes the table, ``once`` asks the DNS once, ``follow`` for ever. OUTSIDE_NAMES says what
 (citadelle/model/network/dns_names.py). The table is apart from the container's own, which may be
@@ -68,7 +68,7 @@ class Server:
         )
 
     def say(self, words: str) -> None:
-        """Print what is new."""
+        """Print a message unless it repeats the last one."""
         if words != self.said:
             self.said = words
             sys.stdout.write(f"DNS : {self.name} : {words}\n")
@@ -142,7 +142,7 @@ def update(server: Server, forbidden: list[IPv4Network]) -> None:
 
 
 def nft(commands: str) -> None:
-    """Change the filter, at once or not at all."""
+    """Apply nftables commands atomically."""
     subprocess.run(("nft", "--file", "-"), input=commands.encode(), check=True)
 
 
@@ -154,7 +154,7 @@ def route(source: str) -> None:
 
 
 def main(action: str, told: dict[str, Any]) -> None:
-    """Do what is asked."""
+    """Load the table, or resolve the names once or for ever."""
     servers = [Server(number, **one) for number, one in enumerate(told["servers"])]
     forbidden = [IPv4Network(network) for network in told["forbidden"]]
     if action == "load":

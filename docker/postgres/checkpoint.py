@@ -1,4 +1,4 @@
-"""CHECKPOINT, for a server's shutdown, which knows neither the port nor the superuser's name."""
+"""Run CHECKPOINT for a machine's shutdown, which knows neither the port nor the superuser."""
 
 from __future__ import annotations
 

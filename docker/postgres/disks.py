@@ -1,4 +1,4 @@
-"""Verified copies from one disk to another, and PostgreSQL's WAL on a disk of its own.
+"""Make verified copies between disks, and keep PostgreSQL's WAL on a disk of its own.
 
 ``launch.py`` runs it without arguments before each start of PostgreSQL. With an order, it serves
 citadelle/clients/disk_volumes.py and prints lines of JSON; the last one has ``error``.
@@ -31,7 +31,7 @@ Advance = Callable[[int], None]
 
 
 def _silent(_size: int) -> None:
-    """Tell nobody how far it is."""
+    """Discard a progress report."""
 
 
 def entries(top: Path, below: Path = Path()) -> Iterator[tuple[Path, os.stat_result]]:
@@ -60,7 +60,7 @@ def remove(path: Path) -> None:
 
 
 def _flush(path: Path) -> None:
-    """Write it to the disk, and have the next reader read it from there."""
+    """Sync a path and evict it from the page cache, so that the next read comes from the disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
     try:
         os.fsync(descriptor)
@@ -84,7 +84,7 @@ def _described(top: Path) -> dict[Path, tuple[object, ...]]:
 
 
 def mirror(source: Path, target: Path, advance: Advance = _silent) -> None:
-    """Make a folder the same as another; files that an interrupted copy finished are kept."""
+    """Copy a folder exactly, keeping the files that an interrupted copy finished."""
     target.mkdir(exist_ok=True)
     wanted = _described(source)
     for name, found in reversed(_described(target).items()):
@@ -104,7 +104,7 @@ def _folders(source: Path, target: Path, name: Path) -> bool:
 
 
 def _copy(source: Path, target: Path, s: os.stat_result, first: Path) -> None:
-    """Copy one entry; a file's time comes last, and says that it is whole."""
+    """Copy one entry; the modification time is set last and marks a complete file."""
     if stat.S_ISDIR(s.st_mode):
         target.mkdir(exist_ok=True)
     elif os.path.lexists(target):
@@ -184,7 +184,7 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _mend(directory: Path) -> None:
-    """End a replacement of pg_wal that was cut between its two renamings, or forget it."""
+    """Finish a replacement of pg_wal interrupted between its two renames, or clean up after it."""
     if os.path.lexists(directory / NEXT) and not os.path.lexists(directory / "pg_wal"):
         (directory / NEXT).rename(directory / "pg_wal")
         _flush(directory)
@@ -200,7 +200,7 @@ def _replace(directory: Path) -> None:
 
 
 def _forget_orphans(data: Path, wal: Path) -> None:
-    """Remove the WAL of data directories that are no more."""
+    """Remove the WAL folders whose data directory no longer exists."""
     directories = sorted(data.iterdir())
     links = (directory / name for directory in directories for name in ("pg_wal", NEXT))
     # os.path: a folder of another account holds no link of ours.
@@ -220,7 +220,7 @@ def _runs(directory: Path) -> bool:
 
 
 def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
-    """Put the WAL of a PostgreSQL that does not run on its disk; FORMER is what it was."""
+    """Move a stopped PostgreSQL's WAL to the WAL disk; the old folder stays as FORMER."""
     directory = data / "pgdata"
     _mend(directory)
     _forget_orphans(data, wal)
@@ -238,7 +238,7 @@ def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
 
 
 def place_wal(data: Path = DATA, wal: Path = WAL) -> None:
-    """Do so before PostgreSQL starts; until `invoke up` has given it the disk, leave it."""
+    """Move the WAL before PostgreSQL starts, once `invoke up` has made the disk writable."""
     with _locked(wal):
         if os.access(wal, os.W_OK) and not _runs(data / "pgdata"):
             link_wal(data, wal, _quiet_copy)
@@ -264,7 +264,7 @@ def _print(**row: object) -> None:
 
 
 def main(order: str, one: Path, other: Path) -> None:
-    """Carry out one order on two folders."""
+    """Run one command (measure, copy, link or unlink) on two folders."""
     try:
         if order == "measure":
             disk = os.statvfs(other)

@@ -1,4 +1,4 @@
-"""Stops the session that takes what belongs to all, before it is missing: memory, disk, locks.
+"""Stop a session before it exhausts the memory, disk space or locks that all sessions share.
 
 PostgreSQL bounds what one operation takes, never what a session does, nor all of them together.
 Out of memory, the kernel kills one process and PostgreSQL restarts them all; without room for its
@@ -28,9 +28,9 @@ from typing import NamedTuple
 
 CGROUP = Path("/sys/fs/cgroup")
 SETTINGS = Path("/etc/citadelle/postgresql.base.conf")
-# Of the container's memory: one process at most, unless the settings grant it more; what all may be
-# promised before large sessions get no more; what all may hold before one is ended. The rest is for
-# what they fill meanwhile.
+# These are shares of the container's memory: the limit for one process, unless the settings grant
+# more; the total allocation beyond which large sessions get no more; and the total use beyond which
+# one is terminated. The rest is a margin for growth between checks.
 ONE, PROMISED, ALL = 1 / 4, 0.7, 0.85
 # What a process takes for each byte that a setting grants it: a sort grows by doubling.
 OVERHEAD = 1.5
@@ -40,16 +40,16 @@ GRANT = re.compile(
 BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
 # The unit of a bare number, where it is not the kB.
 BARE = {"temp_buffers": 8192, "hash_mem_multiplier": 1}
-# A session below the first gets memory whatever the others do; below the second, taken by all
-# together, nobody's memory is looked at.
+# A session below SMALL always gets memory. While total use is below CALM, no session is inspected.
 SMALL, CALM = 1 / 64, 1 / 4
-# What two processors fill in a second at most (seen: 0.35 GB/s for a sort): how soon to look again.
+# Two cores fill at most this much memory a second (measured: 0.35 GB/s for a sort). It sets the
+# polling interval.
 BYTES_PER_SECOND = 4e9
 LOOK_SECONDS, LEAST_SECONDS = 0.5, 0.05
 # Time for a session to end and give its memory back, before the next one is chosen.
 END_SECONDS = 0.3
-# As PostgreSQL names its processes: a client's, after his role, a worker of somebody's query, or
-# who analyses a table, with whatever functions its owner has indexed it by.
+# This matches the process titles of client backends (capturing the role), parallel workers and
+# autovacuum workers, whose ANALYZE runs the functions of a table's indexes.
 SESSION = re.compile(
     r"postgres: \S+: "
     r"(?:(?!walsender )(\S+) \S+ (?:\[local\]|\S+\(\d+\))|parallel worker|autovacuum worker)"
@@ -89,14 +89,14 @@ class Memory:
         self.limit = min(machine, int(found)) if found.isdigit() else machine
 
     def held(self) -> int:
-        """Return the bytes that nobody can take back: all but the cache of files."""
+        """Return the bytes that the kernel cannot reclaim: everything but the page cache."""
         rows = dict(row.split() for row in self._stat.read_text().splitlines())
         cache = int(rows["inactive_file"]) + int(rows["active_file"])
         return int(self._usage.read_text()) - cache
 
 
 class Session(NamedTuple):
-    """What a client's process has: the memory that it filled, and what it was promised."""
+    """A backend's private memory: resident (``held``) and allocated (``mapped``)."""
 
     process: Path
     role: str
@@ -107,7 +107,7 @@ class Session(NamedTuple):
 def session(process: Path) -> Session | None:
     """Return what the kernel says of a session; None for any other process."""
     try:
-        # Any bytes: a client's name is there before its proof.
+        # The title may hold any bytes: it shows a client's name before authentication.
         title, status = (
             (process / file).read_text(errors="replace") for file in ("cmdline", "status")
         )
@@ -157,7 +157,7 @@ class Shares:
         return most, limit
 
     def look(self) -> float:
-        """Do what is needed now; return the bytes that are left to promise."""
+        """Limit or terminate sessions as needed; return the bytes still free to allocate."""
         limit, held = self._memory.limit, self._memory.held()
         if held < limit * CALM and not self._short:
             return limit * PROMISED - held
@@ -177,7 +177,7 @@ class Shares:
         return sum(max(one.held, one.mapped) for one in sessions if one.process in self._ended)
 
     def _bound(self, sessions: Iterable[Session], *, short: bool) -> None:
-        """Let sessions grow, or not: what they then ask for is refused by the kernel."""
+        """Set the sessions' RLIMIT_DATA: their size if memory is short, else the maximum."""
         # Only the soft bound moves: nobody here may raise a hard one again.
         most, hard = self._most, self._memory.limit
         for one in sessions if short or self._short else ():
@@ -187,7 +187,7 @@ class Shares:
         self._short = short
 
     def _take_back(self, sessions: Iterable[Session]) -> None:
-        """End the greediest session that was not told yet."""
+        """Terminate the greediest session that has not been signalled yet."""
         self._ended = {process for process in self._ended if process.exists()}
         if left := [one for one in sessions if one.process not in self._ended]:
             one = greediest(left)
@@ -217,7 +217,7 @@ def leave_room(folder: Path) -> None:
 
 
 def end(process: Path, what: str) -> None:
-    """End a session, say why, and give it a moment to be gone."""
+    """Terminate a session, log why, and wait briefly for it to exit."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(int(process.name), signal.SIGTERM)
         print(f"Session {process.name} arrêtée, qui tenait {what}.", flush=True)
@@ -227,7 +227,7 @@ def end(process: Path, what: str) -> None:
 
 
 def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
-    """Have psql look at the locks again and again: it says who must go, until its server ends."""
+    """Start a psql that polls the locks and prints the session to terminate, if any."""
     # A server that starts or stops writes down each connection that it refuses: one a second. By
     # lines, as they come: psql would keep them until it ends.
     # It ends with us: `invoke audit` takes its connection for a sign that somebody watches.

@@ -1,9 +1,9 @@
 #!/opt/patroni/bin/python3 -I
-"""postgres, whoever starts it: what patroni.yml fixes stands on its command line.
+"""Start postgres with the parameters of patroni.yml pinned on its command line.
 
-The command line wins over every file (PostgreSQL manual, 19.1), so no line that found its way
-into one of them chooses a command, a library or a door. Installed as ``postgres`` where Patroni,
-pg_ctl and pg_rewind look for it; Debian's own program stands beside it.
+The command line overrides every file (PostgreSQL manual, 19.1), so a line injected into a file
+cannot choose a command, a library or a listener. This script is installed as ``postgres`` where
+Patroni, pg_ctl and pg_rewind look for it; Debian's binary is beside it.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ WAL, DISKS = Path("/var/lib/wal"), "/usr/local/lib/citadelle/postgres/disks.py"
 MODE = re.compile(r"--[a-z-]+|-V|-\?")
 # Answered without a server.
 QUESTIONS = frozenset({"-V", "--version", "-?", "--help", "--describe-config"})
-# What only initdb says: there are no files yet that anybody could have written to, and its
-# thousands of statements would be logged.
+# Only initdb passes these. It gets no pinned parameters: no file can have been tampered with yet,
+# and its thousands of statements would be logged.
 INITDB = frozenset({"--boot", "--check", "-O"})
 # Preloaded for PG_EXTENSIONS. patroni.yml names a new one before the container has its image.
 OPTIONAL = frozenset({"pg_cron", "timescaledb"})
-# For the directory, if there ever is one: libldap's settings, read at each login; and a domain that
-# is tried after its name, under which the engine knows the relay
+# These serve LDAP, if it is ever configured: libldap's settings, read at each login, and a search
+# domain under which the engine resolves the server's name to the relay
 # (citadelle/model/network/directory.py).
 DIRECTORY = {
     "LDAPCONF": "/etc/citadelle/ldap.conf",
@@ -39,7 +39,7 @@ DIRECTORY = {
 
 
 def pinned(arguments: list[str], parameters: dict[str, object]) -> list[str]:
-    """Return the arguments with each parameter before those of the caller, who may know better."""
+    """Insert the parameters before the caller's arguments, which may override them."""
     first = 1 if arguments and MODE.fullmatch(arguments[0]) else 0
     pins = [word for name, value in parameters.items() for word in ("-c", f"{name}={value}")]
     return [*arguments[:first], *pins, *arguments[first:]]
@@ -53,7 +53,7 @@ def loadable(parameters: dict[str, object], folder: Path) -> dict[str, object]:
 
 
 def main(arguments: list[str]) -> None:
-    """Become PostgreSQL."""
+    """Replace this process with PostgreSQL."""
     # Without a node's files, as in the tools container, it is a plain PostgreSQL: Patroni would not
     # even start without them.
     ours = CONFIGURATION.exists()
@@ -76,9 +76,9 @@ def main(arguments: list[str]) -> None:
 
 
 def _govern(postgresql: dict[str, dict[str, dict[str, str]]]) -> None:
-    """Start the governor apart: PostgreSQL would take a child's end for a crash of its own.
+    """Start the governor detached, since PostgreSQL would take a child's exit for a crash.
 
-    Again after each end of its own, for as long as this process, soon PostgreSQL, is there.
+    A shell loop restarts it for as long as this process, which becomes PostgreSQL, exists.
     """
     user = postgresql["authentication"]["superuser"]["username"]
     port = str(postgresql["listen"]).rpartition(":")[2]

@@ -1,4 +1,4 @@
-"""Debian's pg_activity, but for the text of queries: an application's, it drives no terminal.
+"""Run Debian's pg_activity with control characters in query texts made harmless.
 
 pg_activity 3.6 only folds white space there (pgactivity/utils.py), and lets ESC through.
 """

@@ -1,4 +1,4 @@
-"""Tells keepalived whether this machine's HAProxy and PgBouncer answer. Has no capability.
+"""Tell keepalived whether the local HAProxy and PgBouncer answer; it needs no capability.
 
     health.py PID
 
@@ -21,14 +21,15 @@ from pathlib import Path
 SETTINGS = "/etc/citadelle/vip.ini"
 HEALTH = Path("/run/keepalived/health")
 ROUND_SECONDS, ANSWER_SECONDS = 0.25, 1.0
-# From the first failed check: a busy process misses one, and a move cuts every session.
+# A service must fail for this long: a busy one may miss a check, and moving the address cuts every
+# session.
 GRACE_SECONDS = 2.0
 
 
 def answers(place: str) -> bool:
-    """Tell whether a process takes a connection and closes it; neither service logs that.
+    """Tell whether a service accepts a connection and closes it, which neither service logs.
 
-    A frozen one does not: its kernel alone accepts the connection.
+    A frozen service fails this check: only its kernel accepts the connection.
     """
     host, _, port = place.partition(":")
     try:

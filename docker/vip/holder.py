@@ -1,4 +1,4 @@
-"""Runs keepalived in the machine's network, and leaves nothing there when it ends.
+"""Run keepalived in the host's network, and remove its address and table when it exits.
 
 Killed, keepalived cannot take the address off the interface, and two machines would answer for it.
 So the address is given a short lifetime, renewed while keepalived says MASTER: the kernel removes
@@ -98,7 +98,7 @@ def main() -> int:
     states = os.open(RUN / "states", os.O_RDWR)  # a writer too: no end of file
     run(NFT, "--file", f"{CONF}/nftables.conf")
     keepalived = subprocess.Popen(KEEPALIVED)
-    # It then tells the others, who take the address at once.
+    # On SIGTERM keepalived notifies its peers, and one of them takes the address at once.
     signal.signal(signal.SIGTERM, lambda *_: keepalived.terminate())
     try:
         follow(keepalived, states, place, vip)

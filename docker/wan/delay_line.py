@@ -1,4 +1,4 @@
-"""A slow line in user space, for a kernel without netem: packets wait here before they go on.
+"""Emulate a slow link in user space by delaying packets, for a kernel without netem.
 
 Runs in a side container of the machine that receives them, in its network namespace. The kernel
 keeps the packets (NFQUEUE); this process knows their sizes, and says when each may go on. Only
@@ -90,7 +90,7 @@ class Packets:
         self.waiting: deque[tuple[float, Any]] = deque()
 
     def take(self, packet: Any) -> None:  # noqa: ANN401  # netfilterqueue's Packet, untyped
-        """Put a packet on the line, or lose it."""
+        """Queue a packet until it is due, or drop it."""
         size = int.from_bytes(packet.get_payload()[2:4], "big")
         due = self.line.due(time.monotonic(), size)
         if due is None:
@@ -99,7 +99,7 @@ class Packets:
             self.waiting.append((due, packet))
 
     def deliver(self, now: float) -> float | None:
-        """Let go every packet whose time has come; return how long the next one has, if any."""
+        """Release the packets that are due; return the seconds until the next one, if any."""
         while self.waiting and self.waiting[0][0] <= now:
             self.waiting.popleft()[1].accept()
         return self.waiting[0][0] - now if self.waiting else None

@@ -1,4 +1,4 @@
-"""Faults on purpose, under load, and how to undo them."""
+"""The chaos tasks, which inject faults under load and undo them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``--profile``, which `stress` and `chaos.run` share."""
+"""The ``--profile`` option, which `stress` and `chaos.run` share."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HELP = "mixte : aussi transactions longues, rapport, LISTEN, chargements (deux b
 def databases(
     profile: str, cluster: Cluster, task: str
 ) -> AbstractContextManager[Databases | None]:
-    """Return what provides a profile's databases; nothing is touched until it is entered."""
+    """Return a context that provides a profile's databases; it changes nothing until entered."""
     from citadelle.lab.load.mixed_databases import provisioned
 
     name = profile.strip().lower()

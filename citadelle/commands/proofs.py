@@ -1,4 +1,4 @@
-"""What the cluster is worth: its speed, its load, its security."""
+"""The tasks that measure and check a cluster: bench, stress, audit, prove.wan and prove.wire."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The line between the sites of the lab."""
+"""The task that slows down or cuts the link between the lab's sites."""
 
 from __future__ import annotations
 

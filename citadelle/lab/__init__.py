@@ -1,0 +1,1 @@
+"""The test lab: load generation, fault injection, benchmarks, packet capture and their reports."""

@@ -1,8 +1,7 @@
-"""`invoke drill.restore`: is the last backup any good? What would be lost, and how long it takes.
+"""`invoke drill.restore`: restore the last backup, and measure the data loss and the duration.
 
-Clients write, with the ledger of what was acknowledged to them. At a moment that nobody prepared
-the cluster is given up in thought: the repository as it is then must give everything back, but for
-the last seconds.
+Clients write and keep a ledger of their acknowledged writes. At an unprepared moment the cluster is
+assumed to be lost: the repository, as it is then, must restore everything but the last seconds.
 """
 
 from __future__ import annotations
@@ -30,9 +29,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
 
-# Few clients, slowly: the cluster serves meanwhile.
+# The load is light, because the cluster goes on serving its applications.
 LOAD = LoadPlan(threads=2, rate=50)
-# Tables and indexes by their content, as their owners; it looks into every database.
+# pg_amcheck reads the tables and indexes of every database.
 AMCHECK = ("--all", "--install-missing", "--jobs=2")
 CHECK_SECONDS = 7 * 24 * 3600
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
@@ -41,7 +40,7 @@ ROWS = "SELECT client, sequence FROM public.citadelle_ledger WHERE run ="
 
 @dataclass
 class Drill:
-    """One drill; ``problems`` are in French, empty when everything is there and sound."""
+    """The result of a drill; ``problems`` are in French, and empty when the restore is sound."""
 
     moment: datetime
     acknowledged: int
@@ -52,13 +51,13 @@ class Drill:
 
     @property
     def serving_seconds(self) -> float:
-        """From the order to a database that serves."""
+        """The time from the start of the restore until the database serves."""
         return sum(seconds for title, seconds in self.durations if title in (RESTORED, REPLAYED))
 
 
 @dataclass(frozen=True)
 class Written:
-    """What was acknowledged to clients up to the moment when the cluster is given up."""
+    """The writes that were acknowledged up to the moment when the cluster is assumed lost."""
 
     run: UUID
     moment: datetime
@@ -68,12 +67,12 @@ class Written:
 
 
 def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) -> Drill:
-    """Do all of it in a place that reaches nothing, and remove it.
+    """Write, restore into an isolated container, check the copy, and remove it.
 
-    Clients write for longer than archives may be late, unless a duration is given.
+    Unless a duration is given, clients write for longer than WAL archiving may lag.
 
     Raises:
-        CitadelleError: when there is no repository, no room, or the cluster takes no writes.
+        CitadelleError: when there is no repository, no free space, or the cluster takes no writes.
     """
     backups.require(cluster.topology)
     bound = cluster.settings.backup_archive_seconds
@@ -92,7 +91,7 @@ def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) ->
 
 @contextlib.contextmanager
 def apart(cluster: Cluster) -> Iterator[Copy]:
-    """Yield an empty place for a copy that reaches nothing, and remove it."""
+    """Yield an empty container and volume without network for a restore; remove them afterwards."""
     topology = cluster.topology
     name = f"{topology.backup[0]}-trial"
     volume = topology.there(f"{cluster.name}_{name}", name)
@@ -110,7 +109,7 @@ def apart(cluster: Cluster) -> Iterator[Copy]:
 
 
 def _erase(cluster: Cluster, written: Written) -> None:
-    """Clear the application's table; a primary that is gone keeps the rows for a week."""
+    """Delete the run's rows; if the primary is unreachable, they stay for a week."""
     primary = Primary(cluster)
     with contextlib.suppress(CitadelleError), contextlib.closing(primary):
         primary.erase(written.run, written.sent)
@@ -118,7 +117,7 @@ def _erase(cluster: Cluster, written: Written) -> None:
 
 def _write(cluster: Cluster, steps: Steps, seconds: float) -> Written:
     title = f"Écritures pendant {duration(seconds)}"
-    # What would erase them may be archived before the copy is made, and come back too.
+    # The rows are kept: their DELETE could be archived, and replayed in the copy.
     with steps.step(title), running(cluster, LOAD, erase=False) as load:
         load.wait(seconds)
         moment = datetime.now(UTC)
@@ -129,7 +128,7 @@ def _write(cluster: Cluster, steps: Steps, seconds: float) -> Written:
 
 
 def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
-    """Bring the data back, and note in the drill what they lack."""
+    """Restore the data, check it, and record in the drill what is missing."""
     s = copy.cluster.settings
     copy.start(target.plan(copy.source, fallback=False))
     copy.wait(steps)
@@ -148,7 +147,7 @@ def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
 
 
 def _last(copy: Copy) -> float:
-    """Return when what came back ends: with the backup itself if nothing came after it."""
+    """Return the time of the last restored write, or the end of the backup if none followed."""
     if last := copy.last_write():
         return last.timestamp()
     state = pgbackrest.state(copy.cluster.topology)
@@ -158,14 +157,14 @@ def _last(copy: Copy) -> float:
 def rows(copy: Copy, run: UUID) -> set[tuple[int, int]]:
     """Return the writes of a run that the copy has, read as the application."""
     s = copy.cluster.settings
-    said = copy.sql(f"{ROWS} '{run}';", s.app_database, s.app_user)
-    return {(int(a), int(b)) for a, b in (line.split("|") for line in said.splitlines() if line)}
+    output = copy.sql(f"{ROWS} '{run}';", s.app_database, s.app_user)
+    return {(int(a), int(b)) for a, b in (line.split("|") for line in output.splitlines() if line)}
 
 
 def _missing(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[str]:
-    """Yield what a client was told is written before its last write that came back, and did not.
+    """Yield a problem if acknowledged writes are missing before a client's last restored one.
 
-    By their order, not by the time: two machines have two clocks.
+    Writes are compared by sequence number and not by time, because the machines' clocks differ.
     """
     last = dict(sorted(rows))
     lost = sum(
@@ -176,7 +175,7 @@ def _missing(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[s
 
 
 def _late(loss: float, bound: int) -> Iterator[str]:
-    """Yield that more would be lost than .env allows, twice its bound: WAL also has to travel."""
+    """Yield a problem if the loss exceeds twice the bound in .env; WAL also has to travel."""
     if loss > 2 * bound:
         yield f"{decimal(loss)} s d'écritures perdues ; BACKUP_ARCHIVE_SECONDS en promet {bound}"
 

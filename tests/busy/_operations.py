@@ -1,4 +1,4 @@
-"""Anything that an operator does, as a fault that can be played under load."""
+"""Helpers that play an operator's command as a fault under load, and inspect the result."""
 
 from citadelle.clients import postgres
 from citadelle.deploy import containers as deployed
@@ -23,8 +23,8 @@ def succeed(cluster, *task, stdin=""):
     return done.stdout
 
 
-def felt(outcome, kind):
-    """Return what one kind of client went through."""
+def client_report(outcome, kind):
+    """Return the report of one kind of client."""
     return next(client for client in outcome.mixed.clients if client.name == kind)
 
 

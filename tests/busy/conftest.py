@@ -1,4 +1,4 @@
-"""A cluster in use: the ledger's writes and the mixed workload around any fault or operation."""
+"""Fixtures for a busy cluster: the ledger's writes and the mixed workload run around a fault."""
 
 import pytest
 
@@ -11,14 +11,14 @@ from tests.arena import raised
 
 @pytest.fixture(scope="session")
 def arena():
-    """One for the session."""
+    """Start one cluster for the session."""
     with raised("busy") as arena:
         yield arena
 
 
 @pytest.fixture(scope="module")
 def mixed(arena):
-    """The same with the workload's databases; an earlier module may have changed ``.env``."""
+    """Add the workload's databases; ``.env`` is read again, as a module may have changed it."""
     with mixed_databases.provisioned(Cluster.load(arena.home)) as found:
         yield found
 

@@ -43,7 +43,7 @@ def plan(cluster):
 
 
 def test_plan_says_and_changes_nothing(cluster):
-    """Old and new values, never a secret; `status` says that changes wait."""
+    """The plan shows old and new values but no secret, and `status` reports pending changes."""
     text, secret = cluster.home.env_file.read_text(), "Xk9!mQ2#vL8@pR4%wZ7+tB1="
     change_env(cluster.home, PG_SETTINGS="work_mem=7MB", APP_PASSWORD=f"'{secret}'")
     try:
@@ -149,7 +149,7 @@ def test_renewed_certificates_outlive_the_old_ones(cluster):
     limit = SHORT_LIFE.total_seconds()
     wait_until(lambda: None if datetime.now(UTC) > end else "valides", "Expiration", limit)
 
-    # New connections everywhere: etcd's peers, the watcher, replication, rewind, archives.
+    # New connections everywhere: etcd's peers, the failover agent, replication, rewind, archives.
     engine.cli.docker("restart", cluster.topology.container("etcd1"))
     outcome = run.once(*named("pod-tue"), FaultContext(cluster), run.instruments(cluster))
     assert outcome.failures() == []

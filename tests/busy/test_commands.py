@@ -1,4 +1,4 @@
-"""``--profile mixte`` as an operator runs it."""
+"""Run ``--profile mixte`` from the command line, as an operator does."""
 
 import json
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.disruptive
 
 @pytest.fixture(autouse=True)
 def nothing_is_left(arena):
-    """No database, no role, no line of ``.env``."""
+    """Check that the test leaves no database, role or line of ``.env`` behind."""
 
     def state():
         objects = postgres.run_sql(arena.topology, Patroni(arena).require_leader(), OBJECTS)

@@ -1,4 +1,4 @@
-"""What destroys or saves data, one after the other on one cluster."""
+"""Failover, reload, rolling change, PITR and site loss, in turn on one busy cluster."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -16,7 +16,7 @@ from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from tests.busy._operations import felt, operation, shown, starts, succeed
+from tests.busy._operations import client_report, operation, shown, starts, succeed
 from tests.operator import change_env
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.essential]
@@ -31,8 +31,11 @@ def test_failover(under_load):
 
     assert outcome.failures() == []
     for kind in ("transaction", "listen"):
-        assert felt(outcome, kind).errors, "its session was on the killed primary"
-    assert (felt(outcome, "transaction").lost, felt(outcome, "bulk").lost) == (0, 0)
+        assert client_report(outcome, kind).errors, "its session was on the killed primary"
+    assert (client_report(outcome, "transaction").lost, client_report(outcome, "bulk").lost) == (
+        0,
+        0,
+    )
 
 
 @pytest.mark.slow
@@ -70,7 +73,7 @@ def test_rolling_change(mixed, under_load):
     outcome = under_load(operation("up", change))
 
     assert outcome.failures() == []
-    assert outcome.pooled.errors == felt(outcome, "transaction").errors == {}
+    assert outcome.pooled.errors == client_report(outcome, "transaction").errors == {}
     assert shown(cluster, "wal_buffers") == {"6MB"}
     assert planner.make(Cluster.load(cluster.home)).actions == []
 

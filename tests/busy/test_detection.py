@@ -1,4 +1,4 @@
-"""Each part of the verdict goes red when its promise is broken by hand."""
+"""Each check of the mixed workload fails when its guarantee is broken on purpose."""
 
 import psycopg
 import pytest
@@ -32,7 +32,7 @@ def test_lost_commit_and_missing_segment(mixed):
 
 
 def test_replica_that_replays_nothing(mixed, monkeypatch):
-    """Frozen: the primary still lists it as streaming."""
+    """A paused replica is reported, although the primary still lists it as streaming."""
     cluster = mixed.cluster
     node = next(node for node in cluster.pg if cluster.topology.is_remote(node))
     engine.cli.docker("pause", cluster.topology.container(node))

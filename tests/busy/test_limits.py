@@ -1,4 +1,4 @@
-"""Heavy cases, and faults under the mixed workload."""
+"""Heavy loads and faults under the mixed workload."""
 
 import psycopg
 import pytest
@@ -6,7 +6,7 @@ import pytest
 from citadelle.lab.faults.catalogue import named, pressure
 from citadelle.lab.load import mixed_workload
 from citadelle.lab.load.mixed_databases import BATCHES
-from tests.busy._operations import felt, operation
+from tests.busy._operations import client_report, operation
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -19,11 +19,11 @@ def insert(mixed, megabytes):
 
 
 def test_report_finishes(under_load):
-    """Without any fault."""
+    """Without any fault, a long query on a replica finishes without an error."""
     outcome = under_load(
         operation("rien", lambda _: None, hold_seconds=mixed_workload.REPORT_SECONDS)
     )
-    report = felt(outcome, "report")
+    report = client_report(outcome, "report")
 
     assert outcome.failures() == []
     assert (report.errors, report.completed > 0) == ({}, True)
@@ -34,7 +34,7 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
     outcome = under_load(operation("insert", lambda _: insert(mixed, 3200)))
 
     assert outcome.failures() == []
-    assert [error for error in felt(outcome, "report").errors if "requête" in error] == []
+    assert [error for error in client_report(outcome, "report").errors if "requête" in error] == []
 
 
 @pytest.mark.parametrize(

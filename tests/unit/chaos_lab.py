@@ -1,4 +1,4 @@
-"""What the tests of citadelle/lab/faults share: results, outcomes, an engine that only notes."""
+"""Fakes and sample data for the tests of citadelle/lab/faults: outcomes, Docker and instruments."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def outcome(**changes: Any) -> Outcome:  # noqa: ANN401  # fields of Outcome
 
 
 def context(home: Home = factory.NOWHERE) -> FaultContext:
-    """Return a context of factory's cluster; the image is not looked up."""
+    """Return a context for the factory's cluster; the image is not looked up."""
     found = FaultContext(factory.cluster(home))
     found.__dict__["image"] = "sha256:image"
     return found
@@ -130,7 +130,7 @@ class Engine:
 
 
 class Lab:
-    """Instruments that write down when they are used; health as a list of answers."""
+    """Fake instruments that log their use, and report health from a list of answers."""
 
     def __init__(self, *health: list[str]) -> None:
         self.health = list(health)
@@ -182,7 +182,7 @@ class Lab:
             self.journal.append("fin charges")
 
     def seen(self, sample: Sample) -> Callable[..., None]:
-        """Return an action during which the watcher is answered this."""
+        """Return an action during which a probe gets this answer."""
         return lambda *_: self.judge.add(sample)
 
     def note(self, word: str) -> Callable[[FaultContext], None]:

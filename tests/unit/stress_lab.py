@@ -1,4 +1,4 @@
-"""A cluster that exists only in memory, and time that passes only when told."""
+"""Fakes for the tests of the load generator: an in-memory cluster and a manual clock."""
 
 from __future__ import annotations
 

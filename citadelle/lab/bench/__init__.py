@@ -1,4 +1,4 @@
-"""What each path costs: throughput, latency and processor time, relative to direct TLS.
+"""`invoke bench`: the throughput, latency and CPU time of each path, relative to direct TLS.
 
-Figures of one machine mean little; ratios taken in one run, by the same client, do.
+Absolute figures depend on the machine; the ratios within one run are what can be compared.
 """

@@ -1,6 +1,6 @@
-"""Processor time of the cluster's containers, from the kernel's own accounts.
+"""Read the CPU time of the cluster's containers from their cgroups.
 
-The files are read on the host: asking inside a container (docker exec) would add to the account.
+The files are read on the host, because `docker exec` would add to the container's CPU time.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from citadelle.clients import engine, ssh
 from citadelle.model.topology import Topology
 from citadelle.model.topology.machine import Machine
 
-# Given a root and some processes, prints the time of each one's cgroup (µs): version 1, else 2.
-# One that cannot be read prints nothing: `read` counts the lines, and says why.
+# Given a root and some PIDs, this prints the CPU time (µs) of each one's cgroup, v1 or v2. It
+# prints nothing for one that it cannot read; `read` counts the lines and reports the error.
 READ = r"""
 root=$1; shift
 for pid; do
@@ -25,7 +25,7 @@ for pid; do
   fi
 done 2>/dev/null || true
 """
-# What the table shows, in the order of the path; containers without the cluster's name.
+# The two components that the benchmark adds to those of the cluster.
 CLIENT, PLAIN = "client", "HAProxy simple"
 # A component's name is a key of bench.json; these are shown under another.
 LABELS = {"répartiteurs": "HAProxy"}
@@ -47,8 +47,8 @@ def components(topology: Topology, leader: str) -> dict[str, tuple[str, ...]]:
 
 def read(machine: Machine, pids: Sequence[int], root: str = "") -> list[float]:
     """Return the time of these processes' containers since they started (µs)."""
-    said = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + READ)
-    found = [float(line[4:]) for line in said.splitlines() if line.startswith("cpu ")]
+    output = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + READ)
+    found = [float(line[4:]) for line in output.splitlines() if line.startswith("cpu ")]
     if len(found) != len(pids):
         raise CitadelleError(
             f"{machine.name} : le temps processeur des conteneurs ne se lit pas dans /proc et "
@@ -58,7 +58,7 @@ def read(machine: Machine, pids: Sequence[int], root: str = "") -> list[float]:
 
 
 class Meter:
-    """The accounts of every component, read before and after a measure."""
+    """Reads the CPU time of every component, before and after a measure."""
 
     def __init__(self, topology: Topology, parts: Mapping[str, tuple[str, ...]]) -> None:
         self.parts = parts

@@ -1,4 +1,7 @@
-"""One measure: what is asked of pgbench or psql, and what their words say."""
+"""Take one measure with pgbench or psql, and provide its client, tables and bare HAProxy.
+
+Both containers end by themselves after ``LIFE_SECONDS``, so a killed command leaves none behind.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +12,17 @@ from citadelle.base.errors import CitadelleError
 from citadelle.lab.bench.stage import Client
 from citadelle.lab.bench.workloads import CONNECTION_SECONDS, COPY, JOBS, Path, Workload
 
-# What a client needs around the measured time: 2,000 TLS handshakes on two cores.
+# The time that a client needs beyond the measure: 2,000 TLS handshakes on two cores.
 MARGIN_SECONDS = 120.0
-# Where the number of transactions is fixed: less than any path was ever seen to do.
+# These rates bound a fixed number of transactions; no path was ever measured so slow.
 SLOWEST_PER_SECOND = 50.0
 SLOWEST_CONNECTIONS_PER_SECOND = 2.0
 MEGA = 1_000_000
 # A copy in each direction, this many times: a second or so on the slowest path measured.
 COPIES = 5
 DATA = "/tmp/pgbench.copy"  # noqa: S108  # a tmpfs of the client's container
-# Out: the whole table. In: a temporary table, neither logged nor replicated, so that the path is
-# what is measured; one transaction each, as PgBouncer lends a connection for no longer.
+# The copy out reads the whole table. The copy in fills a temporary table, neither logged nor
+# replicated, so that only the path is measured. Each is one transaction, as PgBouncer requires.
 COPY_OUT = f"\\copy pgbench_accounts to {DATA}\n"
 COPY_IN = f"""BEGIN;
 CREATE TEMPORARY TABLE pgbench_copy (LIKE pgbench_accounts) ON COMMIT DROP;
@@ -45,7 +48,7 @@ class Measurement:
 def run(
     client: Client, workload: Workload, path: Path, seconds: int, per_second: int
 ) -> Measurement:
-    """Do it; ``seconds`` is its length, ``per_second`` the bound on one address's connections."""
+    """Run a workload for ``seconds``; ``per_second`` is the connection limit of one address."""
     work = path.clients * path.transactions / SLOWEST_PER_SECOND if path.transactions else seconds
     limit = work + MARGIN_SECONDS
     if workload is COPY:

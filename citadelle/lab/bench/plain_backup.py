@@ -15,7 +15,7 @@ from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import WAL, wal
 
-# A folder that the image gives to pgBackRest's account.
+# The image gives this folder to pgBackRest's account.
 SCRATCH = "/var/lib/copies"
 COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
 BACKUP, RESTORE = ("--type=full", "backup"), (f"--pg1-path={SCRATCH}/restored", "restore")
@@ -24,7 +24,10 @@ SECONDS = 24 * 3600
 
 @contextmanager
 def prepared(cluster: Cluster) -> Iterator[Callable[..., str]]:
-    """Yield what gives it an order; its repository and what it restored go with its container."""
+    """Yield a function that runs plain pgBackRest, from the primary's disk to a local folder.
+
+    Its repository and the restored files are removed with its container.
+    """
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     name = topology.container(f"{leader}-bench")
     mounts = [Volume(f"{cluster.name}_data-{leader}", DATA, read_only=True), Volume("", SCRATCH)]

@@ -1,4 +1,4 @@
-"""From measures to medians: pure."""
+"""Reduce the measures of a benchmark to medians and ratios."""
 
 from __future__ import annotations
 

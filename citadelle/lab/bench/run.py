@@ -1,4 +1,4 @@
-"""The rounds: every path in turn, again and again, so that a drift favours none."""
+"""Run the rounds of a benchmark; each round takes every path in turn, so a drift favours none."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from citadelle.model.topology import Topology
 def usual(
     cluster: Cluster, clients: int, seconds: int, rounds: int
 ) -> tuple[BenchPlan, list[Measure]]:
-    """Measure the four paths.
+    """Measure every workload on each path to the primary.
 
     Raises:
         CitadelleError: when a number makes no sense, there is no primary, or a tool fails.
@@ -32,7 +32,7 @@ def usual(
 
 
 def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
-    """Measure the crowd behind the poolers against a few connections; see ``usual``."""
+    """Measure many clients of the poolers against a few direct connections; see ``usual``."""
     leader = _ready(cluster, workloads.FEW, seconds, rounds)
     cluster = toolbox.beside(cluster, leader)
     crowd = workloads.many(cluster.topology, leader, (seconds, rounds))
@@ -40,7 +40,7 @@ def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[M
 
 
 def _ready(cluster: Cluster, *numbers: int) -> str:
-    """Return the primary, once what was asked makes sense."""
+    """Check the options and the pooling mode, and return the primary."""
     if min(numbers) < 1:
         raise CitadelleError("--clients, --seconds et --rounds : au moins 1.")
     if cluster.settings.pooling == "strict":

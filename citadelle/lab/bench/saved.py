@@ -1,4 +1,4 @@
-"""Backup and restoration against plain pgBackRest and `pg_basebackup`, in the same run."""
+"""Benchmark backup and restore against plain pgBackRest and `pg_basebackup`, in the same run."""
 
 from __future__ import annotations
 
@@ -33,24 +33,24 @@ POSITION = "SELECT pg_current_wal_lsn() - '0/0'"
 # Autovacuum would rewrite it during one of the measures.
 CREATE = "CREATE TABLE citadelle_bench (n int, texte text) WITH (autovacuum_enabled = off)"
 T = TypeVar("T")
-# The fastest copy that there is: from a replica's disk, by its own socket, kept nowhere.
+# The reference is the fastest possible copy: from a replica's own socket to /dev/null.
 REFERENCE = "pg_basebackup"
 BASE = (
     "pg_basebackup --host=/run/postgresql --port=$1 --username=$2 --format=tar --pgdata=- "
     "--wal-method=none --checkpoint=fast > /dev/null"
 )
 BASE_SECONDS = 3600
-# A row with its header, 32 letters and a number.
+# The size of a row: its header, 32 letters and a number.
 ROW_BYTES = 65
 FILL = "INSERT INTO citadelle_bench SELECT n, md5(n::text) FROM generate_series(1, %s) AS n"
 DROP = "DROP TABLE IF EXISTS citadelle_bench"
 
 
 def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
-    """Measure all ``rounds`` times, with so many megabytes more in the cluster.
+    """Add so many megabytes to the cluster, and take every measure ``rounds`` times.
 
     Raises:
-        CitadelleError: when there is no repository, no replica or no room.
+        CitadelleError: when there is no repository, no replica or no free space.
     """
     backups.require(cluster.topology)
     if min(megabytes, rounds) < 1:
@@ -97,7 +97,7 @@ def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
 
 
 def _replica(cluster: Cluster) -> str:
-    """Return one that streams: backups are taken from there too."""
+    """Return a streaming replica, since backups are taken from one too."""
     members = Patroni(cluster).members()
     if found := [m.name for m in members if m.role != "leader" and m.state == "streaming"]:
         return found[-1]
@@ -112,8 +112,8 @@ def _timed(work: Callable[[], T]) -> tuple[float, T]:
 
 @contextmanager
 def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Measure]]:
-    """Load so much, yield how fast its WAL was written and archived, and drop it."""
-    needed = 3 * megabytes * 1_000_000  # the table, its WAL, and some room left
+    """Load a table of this size, yield how fast its WAL was written and archived, and drop it."""
+    needed = 3 * megabytes * 1_000_000  # the table, its WAL, and a margin
     for node in cluster.pg:
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
         data_volumes.refuse_full(

@@ -28,17 +28,17 @@ CONFIGURATION = "/tmp/haproxy.cfg"  # noqa: S108  # a tmpfs of this container
 
 
 class Client:
-    """The container that runs pgbench and psql: one for the whole run, so one account."""
+    """The container that runs pgbench and psql; one serves the whole run, so it has one cgroup."""
 
     def __init__(self, name: str) -> None:
         self.name = name
 
     def pgbench(self, *argv: str, seconds: float) -> str:
-        """Return what pgbench said."""
+        """Run pgbench and return its output."""
         return engine.execute(self.name, "pgbench", *argv, seconds=seconds)
 
     def psql(self, target: str, script: str, seconds: float) -> str:
-        """Return what psql said to a script; the first error ends it."""
+        """Run a script with psql and return its output; the first error ends it."""
         argv = ("psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", target)
         return engine.execute(self.name, *argv, stdin=script.encode(), seconds=seconds)
 
@@ -60,9 +60,9 @@ def client(cluster: Cluster) -> Iterator[Client]:
 
 @contextmanager
 def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
-    """Start one HAProxy in plain TCP mode before the primary, and yield its address.
+    """Start one HAProxy in plain TCP mode in front of the primary, and yield its address.
 
-    Same image, same place between the networks as a load balancer; nothing is published.
+    It has the same image and networks as a load balancer, and publishes no port.
     """
     name = cluster.topology.container("bench-haproxy")
     engine.containers.remove(name)
@@ -107,7 +107,7 @@ def tables(client: Client, target: str) -> Iterator[None]:
 
 
 def _confined(cluster: Cluster, name: str) -> Confined:
-    """Return a container with no right at all, on the applications' network."""
+    """Return a container without any capability, on the applications' network."""
     image = cluster.topology.there(compose.image(cluster, "haproxy"), "tools")
     return Confined(
         image,

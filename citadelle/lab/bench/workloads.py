@@ -1,4 +1,4 @@
-"""What is measured: the paths to the primary, and what is asked of each."""
+"""The paths to the primary and the workloads that a benchmark measures."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ SCALE = 5
 # A measure of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND: below
 # HAProxy's window (ten) and nftables' reserve (five), so that neither bound decides the result.
 CONNECTION_SECONDS = 4
-# The targets of the pooler: many clients that come and go against the connections that an
-# application server keeps.
+# The pooler's benchmark compares many clients with the few connections that an application server
+# keeps.
 MANY, FEW = 2000, 100
 # pgbench's own threads: one per core of the smallest machine that the project is measured on.
 JOBS = 2
-# The pooler's path, and the one that it goes on by: their ratio is what the pooler itself costs.
+# PgBouncer connects through port 5000, so the ratio of these paths is its own cost.
 POOLED, BALANCED = "PgBouncer", "5000"
 SESSION = "PgBouncer (session)"
 
 
 @dataclass(frozen=True)
 class Path:
-    """One way to the primary: its name, libpq's options, how many clients take it.
+    """One path to the primary: its name, libpq's options, and its number of clients.
 
-    ``transactions`` of each client, where there are any, replace the duration.
+    When ``transactions`` is set, each client runs that many, whatever the duration.
     """
 
     name: str
@@ -37,7 +37,7 @@ class Path:
 
 @dataclass(frozen=True)
 class Workload:
-    """What is asked; ``options`` are pgbench's, none for a bulk copy (psql)."""
+    """A workload; ``options`` are pgbench's, and empty for the bulk copy, which uses psql."""
 
     name: str
     unit: str
@@ -64,7 +64,7 @@ class BenchPlan:
 
 
 def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int]) -> BenchPlan:
-    """Return the five paths; ``plain`` is the bare HAProxy's address, ``load`` the options."""
+    """Return the default plan; ``plain`` is the bare HAProxy's address, ``load`` the options."""
     clients, seconds, rounds = load
     s = topology.settings
     paths: tuple[Path, ...] = (
@@ -78,7 +78,7 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
         Path(BALANCED, _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
         Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
     )
-    # Beyond its connections, pgbench would wait for ever for its last clients.
+    # With more clients than session connections, pgbench would wait for ever.
     if clients <= pools.session_room(topology).ceiling:
         target = _target(topology, topology.pgbouncer[:1], s.pgbouncer_port, "_session")
         paths += (Path(SESSION, target, clients),)
@@ -87,11 +87,11 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
 
 
 def many(topology: Topology, leader: str, load: tuple[int, int]) -> BenchPlan:
-    """Return the crowd at both poolers against a few direct connections.
+    """Return the plan that compares many clients of both poolers with a few direct ones.
 
-    Through 5000 there are only as many as one load balancer takes from one address; clients that
-    draw their host among two would not fall into equal halves. All do the same number of
-    transactions: pgbench's clock runs while its clients connect, and 2,000 take half a minute.
+    Port 5000 gets only as many clients as one HAProxy accepts from one address, since clients that
+    pick one of two hosts at random would not split evenly. Every path runs the same number of
+    transactions, because pgbench's clock runs while clients connect, and 2,000 take half a minute.
     """
     seconds, rounds = load
     s = topology.settings

@@ -1,6 +1,6 @@
-"""Faults provoked on purpose on a cluster under load, and what was seen of them.
+"""Inject faults into a cluster under load, and record how it responds.
 
-``fault`` says what a fault is, ``faults_*`` are the faults by family, ``catalogue`` lists them;
-``containers``, ``processes`` and ``cuts`` act on the cluster, ``watch`` and ``judge`` observe it,
-``run`` plays one fault after the other, ``mend`` repairs, ``report`` writes what happened.
+``fault`` defines a fault and ``catalogue`` lists them all. ``containers``, ``processes`` and
+``partitions`` act on the cluster, and ``probes`` detects a split brain. ``run`` plays the faults
+one after the other, and ``cleanup`` undoes those that a killed run left.
 """

@@ -1,7 +1,6 @@
-"""Everything that any fault may have done, undone: after a crash of the task itself.
+"""Undo whatever any fault may have left, for example after the task itself was killed.
 
-Nothing is remembered from the run that died: each repair looks everywhere, and leaves alone
-what is as it should be.
+No state of that run is needed: each step inspects every node, and leaves healthy ones alone.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from citadelle.model.cluster import Cluster
 
 
 def everything(cluster: Cluster) -> list[str]:
-    """Heal networks, wake or start containers, bring etcd's members back, free the disks.
+    """Heal networks, resume or start containers, rejoin etcd members, and lift disk limits.
 
-    Goes on past what fails, and returns it in French; empty when all is undone.
+    It goes on after a failure, and returns the failures in French.
     """
     problems = []
-    for undo, context in _places(cluster):
+    for undo, context in _steps(cluster):
         try:
             undo(context)
         except CitadelleError as error:
@@ -29,8 +28,8 @@ def everything(cluster: Cluster) -> list[str]:
     return problems
 
 
-def _places(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], FaultContext]]:
-    """Yield each undoing with one place to look at, in an order that lets the next succeed."""
+def _steps(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], FaultContext]]:
+    """Yield each undo function with a context for one target, in dependency order."""
     for node in cluster.topology.nodes:
         context = FaultContext(cluster)
         context.cut = {node}

@@ -1,4 +1,4 @@
-"""`invoke chaos.run`: faults on the cluster of the home, and their report whatever happens."""
+"""`invoke chaos.run` and `chaos.restore`: choose faults, play them, and always write the report."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def play(
 ) -> bool:
     """Play the faults, ``runs`` times over; return whether all were survived.
 
-    The report holds what was seen so far even when a fault ends the whole.
+    If an error ends the campaign, the report still holds the outcomes so far.
     """
     dr_state.refuse(cluster.home, "Provoquer des pannes")
     if runs < 1 or (hold is not None and hold <= 0):

@@ -1,4 +1,4 @@
-"""Containers killed, stopped, frozen, and brought back to life, through the engine."""
+"""Kill, stop, pause and revive the cluster's containers through Docker."""
 
 from __future__ import annotations
 
@@ -12,21 +12,22 @@ STOP_SECONDS = 60
 
 
 def order(topology: Topology) -> tuple[str, ...]:
-    """Return what may be touched in the order of its revival.
+    """Return the containers that a fault may affect, in the order in which they are revived.
 
-    Gateways before PostgreSQL: a woken primary then meets at once whoever still knows its address.
+    Gateways come before PostgreSQL, so that a resumed primary is at once exposed to the clients
+    that still have its address.
     """
     first = (*topology.etcd, *topology.gateways, *topology.pg)
     return (*first, *(node for node in topology.nodes if node not in first))
 
 
 def pod(node: str) -> tuple[str, str]:
-    """Return the containers that live in a PostgreSQL node's network, its holder excepted."""
+    """Return the containers of a PostgreSQL node, except its pause container."""
     return node, f"{node}-gw"
 
 
 def kill(context: FaultContext, *names: str) -> None:
-    """SIGKILL: everything in them dies at once and, unlike after a crash, stays dead."""
+    """Send SIGKILL to the containers. Unlike after a crash, Docker does not restart them."""
     engine.containers.kill(*_touch(context, *names))
 
 
@@ -41,10 +42,10 @@ def pause(context: FaultContext, *names: str) -> None:
 
 
 def stop_init(context: FaultContext, name: str) -> None:
-    """SIGSTOP to process 1, from outside: from inside, the kernel protects it.
+    """Send SIGSTOP to process 1 from the host, as the kernel protects it from inside.
 
-    The engine then takes the container for stopped by hand and drops its health checks (moby
-    20.10, daemon/kill.go): only a restart of the container brings both back.
+    Docker then treats the container as stopped by hand and drops its health checks (moby 20.10,
+    daemon/kill.go). Only a restart of the container undoes both.
     """
     context.frozen.add(name)
     engine.containers.kill(*_touch(context, name), signal="STOP")
@@ -56,12 +57,12 @@ def _touch(context: FaultContext, *names: str) -> list[str]:
 
 
 def state(context: FaultContext, name: str) -> engine.Container:
-    """Return what the engine says of a container."""
+    """Return the state of a container."""
     return engine.containers.get(context.container(name))
 
 
 def revive(context: FaultContext) -> None:
-    """Wake, start or thaw whatever was touched; what runs already is left alone."""
+    """Unpause, start or resume the containers that the fault affected, where needed."""
     for name in (name for name in order(context.cluster.topology) if name in context.touched):
         seen = state(context, name)
         container = context.container(name)

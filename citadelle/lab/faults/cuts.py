@@ -1,7 +1,6 @@
-"""Networks cut or slowed inside a node's network namespace, in a table of our own.
+"""Partition or slow down a node's network, with an nftables table in its namespace.
 
-Packets are dropped, not refused: nobody is told, as when a cable is cut. The restore deletes the
-table.
+Packets are dropped and not rejected, as when a cable is cut. The restore deletes the table.
 """
 
 from __future__ import annotations
@@ -18,22 +17,22 @@ from citadelle.model.topology import Topology
 
 TABLE = "inet citadelle_chaos"
 CLEAR = namespace.cleared(TABLE)
-# Ours: not the class, nor the lines, of `invoke wan`.
+# This tc class is distinct from the one that `invoke wan` uses.
 CLASS = "c4a:1"
 # A link between continents.
 SLOW = Link(latency_ms=100, jitter_ms=20)
 
 
 def isolation(topology: Topology) -> str:
-    """Cut a pod from everything but the watcher, who looks at its PostgreSQL from the host.
+    """Cut a pod off from everything except the probes, which connect from the host.
 
-    He is no part of the cluster: without him nobody could tell whether the pod takes writes.
+    The probes are not part of the cluster, and only they can show whether the pod accepts writes.
     """
-    watcher, port = topology.gateway_address("pg"), topology.settings.pg_port
+    host, port = topology.gateway_address("pg"), topology.settings.pg_port
     return namespace.table(
         TABLE,
-        [f"ip saddr {watcher} tcp dport {port} accept", "drop"],
-        [f"ip daddr {watcher} tcp sport {port} accept", "drop"],
+        [f"ip saddr {host} tcp dport {port} accept", "drop"],
+        [f"ip daddr {host} tcp sport {port} accept", "drop"],
     )
 
 
@@ -49,30 +48,30 @@ def from_nodes(topology: Topology, nodes: Sequence[str]) -> str:
 
 
 def towards(topology: Topology, node: str) -> str:
-    """Drop what leaves for a node; what comes from it still arrives."""
+    """Drop the packets sent to a node; those that come from it still arrive."""
     return namespace.table(TABLE, [], [f"ip daddr {namespace.addresses(topology, (node,))} drop"])
 
 
 def delayed(topology: Topology, source: str) -> str:
-    """Mark what comes from a primary, for the delay line."""
+    """Mark the packets that come from a primary, for the delay line."""
     came = namespace.addresses(topology, (source,))
     return namespace.table(TABLE, [f"ip saddr {came} meta mark set {MARK}"], [])
 
 
 def classed(topology: Topology, source: str) -> str:
-    """Put what leaves for a primary into the class that netem delays."""
+    """Put the packets sent to a primary into the class that netem delays."""
     left = namespace.addresses(topology, (source,))
     return namespace.table(TABLE, [], [f"ip daddr {left} meta priority set {CLASS}"])
 
 
 def apply(context: FaultContext, node: str, text: str) -> None:
-    """Put a table into a node's namespace, in one transaction."""
+    """Load a table into a node's namespace, in one transaction."""
     context.cut.add(node)
     _nft(context, node, CLEAR + text)
 
 
 def slow(context: FaultContext, node: str, source: str) -> None:
-    """Delay what a node sends to a primary or, without netem in the kernel, what it gets of it.
+    """Delay the packets that a node sends to a primary or, without netem, those from it.
 
     Either way a commit that waits for the node's answer waits as long.
     """
@@ -89,7 +88,7 @@ def slow(context: FaultContext, node: str, source: str) -> None:
 
 
 def heal(context: FaultContext) -> None:
-    """Remove our table, our class and our line wherever a cut may have been made."""
+    """Remove the faults' table, tc class and delay line from every node that may have them."""
     topology, lines = context.cluster.topology, line.nodes(context.cluster, line.CHAOS)
     for node in sorted(context.cut):
         if namespace.running(namespace.holder(topology, node)):

@@ -1,7 +1,6 @@
-"""The drills: each site, the link between them, one node; as faults, under load and watched.
+"""The DR drills, as faults: lose either site, the link between them, or one node.
 
-What is beyond a fault's own expectation is checked where it happens: an unexpected primary is an
-incident of the run.
+A drill makes its own extra checks; an unexpected primary is recorded as an incident of the run.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ from citadelle.model.topology import Topology
 from citadelle.observe.operations import dr_state
 from citadelle.recovery.dr import failback, promote, takeover_plan
 
-# Longer than a lease: whatever the loss of the site would trigger has happened.
+# This is longer than a lease, so that whatever the loss of the site triggers has happened.
 AWAY_SECONDS = 30.0
-# A lease, an election, a promotion, and room on two busy cores.
+# This covers a lease, an election and a promotion, with a margin for two busy cores.
 TAKEOVER_SECONDS = 60.0
 BACK = "bascule de retour"
 
 
 def site(topology: Topology, *, remote: bool) -> list[str]:
-    """Return the containers of one site, but for those that only hold a network."""
+    """Return the containers of one site, except the pause containers."""
     nodes = [node for node in topology.nodes if topology.is_remote(node) is remote]
     return [name for node in nodes for name in (pod(node) if node in topology.pg else (node,))]
 
@@ -38,7 +37,7 @@ def _kill_remote(context: FaultContext) -> None:
 
 
 def _kill_node(context: FaultContext) -> None:
-    """Kill the primary's pod, and wait until another node serves: one of the same site."""
+    """Kill the primary's pod, and require that a node of the preferred site takes over."""
     old, patroni = context.primary, Patroni(context.cluster)
     containers.kill(context, *pod(old))
 
@@ -54,15 +53,15 @@ def _kill_node(context: FaultContext) -> None:
 
 
 def _cut_link(context: FaultContext) -> None:
-    """Drop every packet between the sites, at the remote machines' doors, on both ways."""
+    """Drop every packet between the sites, in both directions, on the remote nodes."""
     topology = context.cluster.topology
     there = [node for node in topology.nodes if not topology.is_remote(node)]
     for node in (node for node in topology.nodes if topology.is_remote(node)):
         cuts.apply(context, node, cuts.from_nodes(topology, there))
 
 
-def _lose(context: FaultContext) -> None:
-    """Kill the preferred site, look, and promote as an operator does, sentence included."""
+def _kill_preferred(context: FaultContext) -> None:
+    """Kill the preferred site, and run `dr.promote` with its confirmation answered."""
     node = takeover_plan.only_node(context.cluster.topology)
     takeover_plan.check_node(context.cluster.topology, node)
     containers.kill(context, *site(context.cluster.topology, remote=False))
@@ -77,8 +76,8 @@ def _lose(context: FaultContext) -> None:
     context.mark("site distant promu")
 
 
-def _give_back(context: FaultContext) -> None:
-    """Fail back when there was a takeover; otherwise only wake what was killed."""
+def _fail_back(context: FaultContext) -> None:
+    """Fail back if the remote site was promoted; otherwise restart what was killed."""
     if dr_state.load(context.cluster.home) is None:
         containers.revive(context)
         return
@@ -150,8 +149,8 @@ SITE = Fault(
     name="centre-prefere-perdu",
     title="Centre préféré perdu, puis retour",
     what="Tous ses nœuds tués (-9) ; invoke dr.promote, puis invoke dr.failback.",
-    inject=_lose,
-    restore=_give_back,
+    inject=_kill_preferred,
+    restore=_fail_back,
     expectation="Le site distant sert ; la perte reste dans la limite annoncée ; un seul primaire.",
     hold_seconds=10.0,
     deadline_seconds=REBUILD_SECONDS,

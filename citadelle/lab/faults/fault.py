@@ -1,4 +1,4 @@
-"""What a fault is, and the cluster as a fault finds it."""
+"""The definition of a fault, and the context in which it is injected and undone."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from citadelle.model.topology import Topology
 HEALTH_SECONDS = 90.0
 # The same when a node copies all its data again, or every component restarts in turn.
 REBUILD_SECONDS = 240.0
-# Beyond the succession, so that the standby is seen to serve while the fault still lasts; below the
-# lease, so that the old primary wakes up with a lease that is still its own.
+# This is longer than a fast failover, so that the standby serves while the fault lasts, and shorter
+# than the lease, so that the old primary resumes with its lease still running.
 SUCCESSION_SECONDS = 8.0
-# Targets: of a primary that refuses connections, and of one that says nothing.
+# The write gap targets for a primary that refuses connections, and for a silent one.
 KILLED_GAP_SECONDS = 2.5
 SILENT_GAP_SECONDS = 4.0
 
 
 class FaultContext:
-    """The cluster as a fault finds it: who was what is asked once, and remembered.
+    """The cluster as a fault finds it; each role is looked up once and then cached.
 
-    What a fault changes is recorded here first, so that a restore knows where to look.
+    A fault records a change here before making it, so that its restore knows what to undo.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -38,14 +38,14 @@ class FaultContext:
         self.cut: set[str] = set()  # nodes whose packets are dropped or delayed
         self.limited: set[str] = set()  # nodes whose PostgreSQL cannot extend a file
         self.wiped: set[str] = set()  # etcd members without data
-        self.endings: list[Callable[[], None]] = []  # of what goes on beside the load
+        self.endings: list[Callable[[], None]] = []  # these end the fault's background work
         self.notes: list[str] = []  # French, for the report
-        # Between which moments (seconds since 1970) acknowledged writes may be lost, if foretold.
+        # The announced window (seconds since 1970) in which acknowledged writes may be lost.
         self.foretold: tuple[float, float] | None = None
-        self.mark: Callable[[str], None] = lambda _text: None  # on the loads' time lines
+        self.mark: Callable[[str], None] = lambda _text: None  # on the loads' timelines
 
     def container(self, name: str) -> str:
-        """Return the engine's name of one of the topology's containers."""
+        """Return the Docker name of one of the topology's containers."""
         return self.cluster.topology.container(name)
 
     @cached_property
@@ -60,7 +60,7 @@ class FaultContext:
 
     @property
     def old_primary(self) -> str:
-        """The primary that the fault struck; empty when it never asked who that was."""
+        """The primary that the fault struck; empty if the fault never read ``primary``."""
         return str(vars(self).get("primary", ""))
 
     @cached_property
@@ -93,20 +93,19 @@ def _known(name: str | None, what: str) -> str:
 
 @dataclass(frozen=True)
 class Fault:
-    """One fault: how to provoke and undo it, what is expected of the cluster.
+    """One fault: how to inject and undo it, and what is expected of the cluster.
 
-    ``restore`` is idempotent and may run without ``inject`` having run to its end. The fault is
-    held ``hold_seconds``, and a whole lease more where it decides (``leased``). The deadline runs
-    from the last progress towards full health. ``max_gap_seconds`` bounds the longest time without
-    a write acknowledged to pooled clients, ``max_pooled_errors`` the errors that they see; both
-    come from the targets of issues 4 and 14 and are None where they set none. They see no error at
-    all after the marks in ``quiet``, until the next mark.
+    ``restore`` is idempotent, and may run after an ``inject`` that did not finish. The fault lasts
+    ``hold_seconds``, plus a whole lease when the failover waits for it (``leased``). The deadline
+    counts from the last progress towards full health. ``max_gap_seconds`` bounds the longest write
+    gap of pooled clients and ``max_pooled_errors`` their errors; None sets no target. Pooled
+    clients must see no error from each mark in ``quiet`` to the next mark.
 
-    What must be seen, else nothing was survived: ``promotes`` tells whether a primary begins a
-    timeline, ``succeeded`` whether a standby takes the lock of a silent one (docs/succession.md),
-    ``min_gap_seconds`` for how long at least pooled clients write nothing. None where either may
-    happen. ``watched``: the old primary stays within the watcher's reach, who must have asked it
-    while the fault lasted: else nobody knows whether it took writes.
+    Other fields prove that the fault took effect, and are None where either result is fine.
+    ``promotes`` says whether a new timeline starts, ``succeeded`` whether a standby takes the
+    leader lock by fast failover (docs/succession.md), and ``min_gap_seconds`` is the shortest
+    expected write gap. With ``watched``, the probes must have reached the old primary during the
+    fault; otherwise it is unknown whether it accepted writes.
     """
 
     name: str
@@ -132,9 +131,10 @@ class Fault:
         return self.hold_seconds + (topology.settings.patroni_ttl if self._leased(topology) else 0)
 
     def held(self, seconds: float | None, topology: Topology) -> Fault:
-        """Return the same fault as it is judged when held that long (None: its own duration).
+        """Return the fault with the expectations that apply when it lasts ``seconds``.
 
-        Undone before its time, it promises nothing: nobody may have noticed it yet.
+        None means its own duration. A fault that is undone early may go unnoticed by the cluster,
+        so no effect is expected of it.
         """
         found = self
         if self.succeeded and self._leased(topology):
@@ -144,5 +144,5 @@ class Fault:
         return replace(found, promotes=None, succeeded=None, min_gap_seconds=None, watched=False)
 
     def _leased(self, topology: Topology) -> bool:
-        """Tell whether the end of the lease is waited for; always, if .env wants no succession."""
+        """Return whether the failover waits for the lease, as it does without fast failover."""
         return self.leased or bool(self.succeeded and not topology.settings.succession_seconds)

@@ -19,7 +19,7 @@ from enum import StrEnum
 
 from citadelle.base.numbers import decimal
 
-# Enough to look at; all are counted.
+# Only this many violations are kept as examples; all are counted.
 EXAMPLES = 20
 
 
@@ -34,9 +34,9 @@ class Answer(StrEnum):
 
 @dataclass(frozen=True)
 class Sample:
-    """One attempt by one probe; times in seconds of one monotonic clock.
+    """One write attempt by one probe; its times are in seconds of a monotonic clock.
 
-    ``node`` and ``timeline`` are the server's own words, known once it has answered.
+    ``node`` and ``timeline`` come from the server, and are only known when it acknowledged.
     """
 
     probe: str
@@ -49,7 +49,7 @@ class Sample:
 
 @dataclass(frozen=True)
 class Violation:
-    """``late`` was acknowledged by another server than ``early``, whose time was over."""
+    """Node ``late`` acknowledged a write after node ``early`` had superseded it."""
 
     early: str
     early_timeline: int
@@ -66,7 +66,14 @@ class Violation:
 
 
 class Judge:
-    """Samples of several threads, in any order; memory grows with promotions, not with time."""
+    """Detects two primaries from samples that several threads add in any order.
+
+    A promotion starts a timeline above all others. So once a server has acknowledged a write on
+    some timeline, no other server may acknowledge, on that timeline or an older one, a write that
+    began later. Overlapping writes prove nothing, since either may have come first. A former
+    primary that is promoted again has a newer timeline, which is no violation. Memory grows with
+    the number of promotions, not with time.
+    """
 
     def __init__(self, probes: Iterable[str] = ()) -> None:
         self.probes = frozenset(probes)
@@ -91,15 +98,15 @@ class Judge:
 
     @property
     def promoted(self) -> bool:
-        """Tell whether writes were acknowledged by two servers, or on two timelines."""
+        """Whether writes were acknowledged by two servers, or on two timelines."""
         return len(self._first_end) > 1
 
     @property
     def blind(self) -> list[str]:
-        """The probes that no server has told yet whether it takes writes."""
-        told = (Answer.ACKNOWLEDGED, Answer.REFUSED)
+        """The probes whose writes no server has acknowledged or refused yet."""
+        answered = (Answer.ACKNOWLEDGED, Answer.REFUSED)
         with self._lock:
-            return sorted(self.probes - {probe for probe, what in self.counts if what in told})
+            return sorted(self.probes - {probe for probe, what in self.counts if what in answered})
 
     def tally(self) -> Counter[tuple[str, Answer]]:
         """Return how often each probe had each answer so far."""

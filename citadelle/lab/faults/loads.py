@@ -1,4 +1,4 @@
-"""The two loads that go on during a fault, one through the poolers and one past them."""
+"""The two loads that run during a fault: one through PgBouncer, one directly through HAProxy."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 
-# Enough for a gap of a tenth of a second to be seen, little enough to leave two cores to the
-# cluster.
+# This load reveals a gap of a tenth of a second, and leaves two cores to the cluster.
 THREADS = 4
 PAUSE_SECONDS = 0.02
-# As docs/changements.md asks of an application's pool: it leaves a pooler by itself, within the
-# DRAIN_SECONDS of a roll.
+# docs/changements.md asks this of an application's pool, so that it leaves a pooler within the
+# DRAIN_SECONDS of a rolling restart.
 LIFETIME_SECONDS = 20.0
-# « In-flight only »: each client has one request on its way when the fault strikes.
+# The usual error target: each client loses only the request that it has in flight.
 IN_FLIGHT = THREADS
 
 
@@ -30,19 +29,19 @@ class Loads:
     direct: Load
 
     def unheard(self) -> list[str]:
-        """Return the endpoints by which no write was acknowledged yet, in French."""
+        """Return the French names of the endpoints that have acknowledged no write yet."""
         sides = (("pooler", self.pooled), ("direct", self.direct))
         return [name for name, load in sides if not load.recorder.acknowledged]
 
     def mark(self, text: str) -> None:
-        """Put a mark on both time lines."""
+        """Record an event on both timelines."""
         self.pooled.mark(text)
         self.direct.mark(text)
 
 
 @contextmanager
 def loading(cluster: Cluster, *, erase: bool = True) -> Iterator[Loads]:
-    """Run both until the block ends; their results are ready afterwards."""
+    """Run both loads during the block; their results are ready afterwards."""
     pooled = LoadPlan(
         threads=THREADS,
         pause_seconds=PAUSE_SECONDS,

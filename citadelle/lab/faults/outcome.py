@@ -1,4 +1,4 @@
-"""What one fault did, once: frozen, and judged against what was expected of it."""
+"""The outcome of one run of a fault, and its check against the fault's expectations."""
 
 from __future__ import annotations
 
@@ -15,20 +15,19 @@ from citadelle.lab.faults.judge import Answer, Judge
 from citadelle.lab.load.result import MixedReport, Result
 from citadelle.lab.load.verdict import Verdict
 
-# Of the old primary, while the fault lasts: the first may be the last word of a connection that
-# was open when it struck, lost with it.
+# How often a probe must reach the old primary during the fault. Once is not enough: the first
+# answer may come from a connection that was open when the fault struck.
 REACHED = 2
 
 
 @dataclass(frozen=True)
 class EndpointStats:
-    """What the clients of one endpoint went through; seconds.
+    """The figures of the clients of one endpoint; times are in seconds.
 
-    ``gap`` is the longest time without an acknowledged write, None when there was none at all;
-    ``errors`` counts those that the application saw, by class, ``phases`` those after each mark
-    until the next one. ``lost_at`` are the first and the last moment (seconds since 1970) at which
-    a lost write was acknowledged.
-    ``unknown`` says why the ledger could not be compared.
+    ``gap`` is the longest time without an acknowledged write, and None when no write was
+    acknowledged. ``errors`` counts the application's errors by class, and ``phases`` from each mark
+    to the next. ``lost_at`` holds when the first and the last lost write were acknowledged (seconds
+    since 1970). ``unknown`` says why the ledger could not be compared.
     """
 
     lost: int
@@ -43,7 +42,7 @@ class EndpointStats:
 
     @property
     def compared(self) -> bool:
-        """Tell whether there were writes, and all were looked for."""
+        """Whether there were writes, and all were compared with the primary."""
         return bool(self.writes) and not self.unknown
 
     @property
@@ -53,7 +52,7 @@ class EndpointStats:
 
 
 def endpoint_stats(result: Result) -> EndpointStats:
-    """Return what a load saw."""
+    """Summarise the result of a load."""
     verdict = result.verdict
     return EndpointStats(
         lost=verdict.lost,
@@ -87,7 +86,7 @@ def _lost_at(verdict: Verdict) -> tuple[float, float] | None:
 
 @dataclass(frozen=True)
 class ProbeStats:
-    """What the watcher saw: attempts, acknowledged ones, two primaries at once, a promotion.
+    """What the probes saw: attempts, acknowledged writes, split brains and any promotion.
 
     ``during`` counts the answers of each probe while the fault lasted.
     """
@@ -101,7 +100,7 @@ class ProbeStats:
 
 
 def probe_stats(judge: Judge, during: Counter[tuple[str, Answer]]) -> ProbeStats:
-    """Return the judge's findings, and what the watcher was answered while the fault lasted."""
+    """Summarise the detector's findings, and the probes' answers during the fault."""
     examples = tuple(str(violation) for violation in judge.violations)
     probes = sorted({probe for probe, _ in during})
     return ProbeStats(
@@ -116,14 +115,13 @@ def probe_stats(judge: Judge, during: Counter[tuple[str, Answer]]) -> ProbeStats
 
 @dataclass(frozen=True)
 class Outcome:
-    """One fault, played once.
+    """The outcome of one run of a fault.
 
-    ``health_seconds`` runs from the end of the fault to full health; None when it never came.
-    ``incidents`` are what went wrong with the experiment itself, in French. ``foretold`` bounds
-    when lost writes may have been acknowledged, where the fault may lose some. ``old_primary`` is
-    the one that the fault struck, if it struck one. ``succession_seconds`` runs from the fault to
-    the moment when a standby took the lock; None when none did. ``alerts`` has the same until each
-    alert of the supervision that fired.
+    ``health_seconds`` runs from the end of the fault to full health, and is None if that never
+    came. ``incidents`` are failures of the experiment itself, in French. ``foretold`` is the
+    announced window of data loss, for a fault that may lose writes. ``old_primary`` is the primary
+    that the fault struck, if any. ``succession_seconds`` runs from the fault to the fast failover,
+    and is None without one. ``alerts`` has the delay of each alert that fired.
     """
 
     fault: Fault
@@ -142,7 +140,7 @@ class Outcome:
     mixed: MixedReport | None = None
 
     def lost(self) -> list[str]:
-        """Return what became of acknowledged writes, if anything."""
+        """Return the problems with writes: lost, phantom, not compared, or none acknowledged."""
         found = []
         for name, seen in (("pooler", self.pooled), ("direct", self.direct)):
             found += [] if seen.writes else [f"aucune écriture acquittée ({name}) : rien à perdre"]
@@ -160,7 +158,7 @@ class Outcome:
         return found
 
     def dual(self) -> list[str]:
-        """Return the evidence of two primaries, or of a watcher who could not have seen them."""
+        """Return the evidence of two primaries, or why the probes could not have seen them."""
         if not self.watch.dual:
             return self.blind()
         return [
@@ -185,7 +183,7 @@ class Outcome:
         ]
 
     def effect(self) -> list[str]:
-        """Return what the fault was certain to do and did not: then nothing was survived."""
+        """Return how the fault's effect differs from the one that it must have."""
         fault, gap, found = self.fault, self.pooled.gap, []
         if fault.promotes is not None and fault.promotes != self.watch.promoted:
             found.append(
@@ -213,12 +211,12 @@ class Outcome:
         return [*self.lost(), *self.dual(), *self.effect(), *self.incidents, *mixed]
 
     def problems(self) -> list[str]:
-        """Return all that is not as it should be; empty when the fault was survived."""
+        """Return every failure and missed target; empty when the fault was survived."""
         targets = missed(self.fault, self.pooled.gap, self.pooled.error_count)
         return [*self.failures(), *targets, *self.noise()]
 
     def noise(self) -> list[str]:
-        """Return what pooled clients saw where they must see nothing, or that nobody looked."""
+        """Return the errors of pooled clients in the quiet phases, and any missing mark."""
         seen = ((name, self.pooled.phases.get(name)) for name in self.fault.quiet)
         return [
             f"repère « {name} » absent : les erreurs qui le suivent ne sont pas jugées"
@@ -246,14 +244,14 @@ class Outcome:
 
 
 def within(lost: tuple[float, float] | None, foretold: tuple[float, float] | None) -> bool:
-    """Tell whether what was lost had been foretold; not, when nothing was."""
+    """Return whether the lost writes fall in the announced window; False without one."""
     if lost is None or foretold is None:
         return False
     return foretold[0] <= lost[0] and lost[1] <= foretold[1]
 
 
 def missed(fault: Fault, gap: float | None, errors: float) -> list[str]:
-    """Return which targets of a fault pooled clients' gap (seconds) and errors do not meet."""
+    """Return the targets of a fault that the pooled clients' gap (seconds) and errors miss."""
     found = []
     limit, most = fault.max_gap_seconds, fault.max_pooled_errors
     if gap is not None and limit is not None and gap > limit:

@@ -17,7 +17,7 @@ from citadelle.lab.faults import containers
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.run import let_pass
 
-# What needs no healthy standby, nor the repository, to be provoked.
+# These faults can come second, as they need neither a healthy standby nor the repository.
 SECOND = (
     *("postgres-tue", "patroni-tue", "pod-tue", "pod-gele", "pod-arrete", "pod-isole"),
     *("primaire-sans-etcd", "etcd-quorum-perdu", "passerelle-tuee"),
@@ -26,7 +26,7 @@ SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');
 
 
 def _in_background(context: FaultContext, work: Callable[[], object]) -> None:
-    """The second fault may end it with an error, as long as the cluster heals by itself."""
+    """Start an operation; the second fault may make it fail, which is only noted."""
     pool = ThreadPoolExecutor(1)
     task = pool.submit(work)
     pool.shutdown(wait=False)
@@ -50,7 +50,7 @@ def _roll(context: FaultContext) -> None:
 
 
 def _batch(context: FaultContext) -> None:
-    """With a replica that restarts, and so waits for it."""
+    """Open a transaction with many savepoints, and restart a replica, which then waits for it."""
     batch = connect.connection(context.cluster, "rw")
     context.endings.append(batch.close)
     batch.execute(f"BEGIN; {SAVEPOINT * 100}".encode())
@@ -72,7 +72,7 @@ def _first(name: str, title: str, inject: Callable[[FaultContext], None], second
     return Fault(name, title, "", inject, _end, "", hold_seconds=seconds)
 
 
-# The second strikes after their ``hold_seconds``.
+# These come first in a pair; the second fault strikes after their ``hold_seconds``.
 FIRST = (
     _first("roll", "pendant le roll d'un réplica", _roll, 8),
     _first("long-lot", "pendant un lot de cent savepoints", _batch, 10),
@@ -88,7 +88,7 @@ WITH_REPOSITORY = (
 
 
 def overlap(first: Fault, second: Fault) -> Fault:
-    """Return both as one fault, to be played once; who is promoted, and how fast, is left open."""
+    """Combine two faults into one, to be played once; it expects no particular failover."""
     undo = ExitStack()
 
     def inject(context: FaultContext) -> None:

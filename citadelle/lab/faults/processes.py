@@ -1,4 +1,4 @@
-"""Signals to the processes inside a container, by what their command line starts with.
+"""Send signals to the processes of a container, selected by the start of their command line.
 
 In ``pgN``, process 1 is Patroni acting as init; the daemon is its child, PostgreSQL its adopted
 child (patroni/__main__.py). From inside, a kernel lets nobody kill or stop process 1.
@@ -23,8 +23,8 @@ SUCCESSION = rf"{PYTHON}-m \(failover\|succession\)"
 POSTGRES = r"^\(postgres:\|/usr/lib/postgresql/[0-9]*/bin/postgres \)"
 HAPROXY = "^/usr/sbin/haproxy "
 
-# $1: command line; $2: empty if one process at least must be reached; then the command that gets
-# the number of each process but the first. One that is gone meanwhile is no failure.
+# $1 is the pattern, and $2 is empty if at least one process must match. The rest is a command that
+# is run with each matching PID except 1. A process that has exited meanwhile is no failure.
 EACH = """
 pattern=$1; reached=$2; shift 2
 for directory in /proc/[0-9]*; do
@@ -35,13 +35,13 @@ for directory in /proc/[0-9]*; do
 done
 [ -n "$reached" ]
 """
-# The engine notes the end of a container in milliseconds, on a busy machine in seconds.
+# Docker notices the end of a container in milliseconds, or in seconds on a busy machine.
 END_SECONDS = 10.0
 POSTMASTER = f'read -r pid < {PGDATA}/postmaster.pid && kill -KILL "$pid"'
 
 
 def each(container: str, pattern: str, *command: str, user: str = "", needed: bool = True) -> None:
-    """Run a command with the number of each matching process as its last argument.
+    """Run a command with the PID of each matching process as its last argument.
 
     Raises:
         CitadelleError: when it succeeded for none although one is needed.
@@ -52,58 +52,60 @@ def each(container: str, pattern: str, *command: str, user: str = "", needed: bo
 
 @contextmanager
 def _may_end(container: str) -> Iterator[None]:
-    """Take the end of the container for success: it takes the shell with it, mid-sentence."""
-    before = _life(container)
+    """Ignore the command's failure if the container ended, since that kills the shell too."""
+    before = _run_state(container)
     try:
         yield
     except CitadelleError as error:
-        said = str(error)
-        wait_until(lambda: said if _life(container) == before else None, container, END_SECONDS)
+        reason = str(error)
+        wait_until(
+            lambda: reason if _run_state(container) == before else None, container, END_SECONDS
+        )
 
 
-def _life(container: str) -> tuple[bool, datetime]:
+def _run_state(container: str) -> tuple[bool, datetime]:
     """Return whether the container runs, and since when."""
     state = engine.containers.get(container)
     return state.running, state.started
 
 
 def kill_postmaster(container: str) -> None:
-    """SIGKILL to PostgreSQL's first process, as the account that it runs under."""
+    """Send SIGKILL to the postmaster, as the account that it runs under."""
     engine.execute(container, "sh", "-c", POSTMASTER)
 
 
 def kill_patroni(container: str) -> None:
-    """SIGKILL to Patroni's daemon; its init, unless stopped, ends the container then."""
+    """Send SIGKILL to Patroni's daemon; its init then ends the container, unless it is stopped."""
     with _may_end(container):
         each(container, PATRONI, "kill", "-KILL")
 
 
 def freeze_patroni(container: str) -> None:
-    """SIGSTOP to Patroni's daemon: PostgreSQL goes on, nobody keeps its lease."""
+    """Send SIGSTOP to Patroni's daemon: PostgreSQL goes on, but the lease is not renewed."""
     each(container, PATRONI, "kill", "-STOP")
 
 
 def freeze_succession(container: str) -> None:
-    """SIGSTOP to the program that watches the primary (docker/failover)."""
+    """Send SIGSTOP to the failover agent (docker/failover)."""
     each(container, SUCCESSION, "kill", "-STOP")
 
 
 def thaw(container: str) -> None:
-    """SIGCONT to Patroni's daemon and to what watches beside it, stopped or not."""
+    """Send SIGCONT to Patroni's daemon and to the Python programs beside it, stopped or not."""
     each(container, PYTHON, "kill", "-CONT", needed=False)
 
 
 def stop_briefly(container: str, seconds: float) -> None:
-    """SIGSTOP to everything in a container but its init, and SIGCONT after so many seconds.
+    """Stop every process of a container except its init for so many seconds.
 
-    From inside, in one command: the engine's own pause takes seconds more on a busy machine.
+    One command does it from inside, because `docker pause` takes seconds more on a busy machine.
     """
     command = f"kill -s STOP -- -1; sleep {seconds}; kill -s CONT -- -1"
     engine.execute(container, "sh", "-c", command)
 
 
 def crash_haproxy(container: str, user: str) -> None:
-    """SIGKILL to HAProxy's worker: its master gives up, the engine starts the container again."""
+    """Send SIGKILL to HAProxy's worker; its master exits, and Docker restarts the container."""
     with _may_end(container):
         each(container, HAPROXY, "kill", "-KILL", user=user)
 
@@ -114,7 +116,7 @@ def reload_haproxy(container: str) -> None:
 
 
 def limit_files(container: str, soft: int | None) -> None:
-    """Bound the size of the files that PostgreSQL's processes may write, in bytes; None: free.
+    """Limit the size in bytes of the files that PostgreSQL may write; None lifts the limit.
 
     Only the soft limit moves, so that the same account can lift it again; a PostgreSQL that
     Patroni started meanwhile never had it.
@@ -125,6 +127,6 @@ def limit_files(container: str, soft: int | None) -> None:
 
 
 def init_is_stopped(container: str) -> bool:
-    """Tell whether process 1 is stopped by a signal (proc_pid_stat(5), state T)."""
+    """Return whether process 1 is stopped by a signal (proc_pid_stat(5), state T)."""
     fields = engine.execute(container, "cat", "/proc/1/stat").rpartition(")")[2].split()
     return fields[0] == "T"

@@ -25,7 +25,7 @@ NUMBERS = ("Perdues", "Coupure", "Failover", "Pooler", "Direct", "Santé")
 
 
 def catalogue() -> Table:
-    """Return every fault as a table; those of every verification are marked."""
+    """Return every fault as a table, with a mark on those that every verification plays."""
     rows = ((fault.name, "✔" if fault.name in SHORT else "", fault.what) for fault in FAULTS)
     columns = ("Panne", "", "Ce qui est fait")
     return writer.table("Pannes (✔ : dans chaque vérification)", columns, (), rows)
@@ -59,7 +59,7 @@ def show(outcomes: Sequence[Outcome]) -> None:
 
 
 def survived(outcomes: Sequence[Outcome]) -> bool:
-    """Tell whether there was any fault, and every one went as it should."""
+    """Return whether at least one fault was played, and none had a problem."""
     return bool(outcomes) and not any(line.problems for line in lines(outcomes))
 
 

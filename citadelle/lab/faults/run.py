@@ -1,4 +1,4 @@
-"""Faults played one after the other: health proven, load on, fault, restore, health proven."""
+"""Play faults in turn: check health, start the load, inject, restore, and check health again."""
 
 from __future__ import annotations
 
@@ -30,30 +30,29 @@ from citadelle.model.topology import Topology
 from citadelle.observe import replay_progress, status
 from citadelle.observe.snapshot import replication_problems
 
-# The cluster is at rest before a fault: whatever the last one left is over.
+# How long to wait before a fault for the cluster to recover from the previous one.
 READY_SECONDS = 120.0
 # Under load, a replica may replay for ever and never catch up.
 PROGRESS_SECONDS = 3600.0
-# The loads and the watcher are at work: what is seen later is the fault's doing.
+# How long to wait for the probes to work, so that later changes are due to the fault.
 BASELINE_SECONDS = 30.0
-# Each load's first acknowledged write: a pool connects within one.
+# How long to wait for each load's first acknowledged write; a pool connects within this.
 FIRST_WRITE_SECONDS = 30.0
-# How long the loads go on once all is well again: errors that come late are seen.
+# How long the loads go on after the recovery, to catch late errors.
 TAIL_SECONDS = 3.0
-# A wait for time to pass never fails: the deadline is this much later.
+# A plain pause must never time out, so its deadline is this much later.
 SLACK_SECONDS = 60.0
-# Acknowledged writes of the watcher that make a baseline: two seconds of the three probes that
-# lead to the primary.
+# The baseline is two seconds of writes by the three probes that reach the primary.
 BASELINE_WRITES = 30
-# Prometheus reads what it wrote before it was stopped.
+# How long a restarted Prometheus may take to reload its data.
 WATCH_SECONDS = 60.0
-# How agent.py says that it took the lock.
+# The failover agent logs this when it takes the leader lock.
 TAKEN = " ; verrou pris"
 
 
 @dataclass(frozen=True)
 class Instruments:
-    """How the cluster is looked at and loaded; tests bring their own."""
+    """The functions that observe and load the cluster; unit tests supply their own."""
 
     problems: Callable[[], list[str]]
     watching: Callable[[], AbstractContextManager[Judge]]
@@ -65,9 +64,9 @@ class Instruments:
 
 
 def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments:
-    """Return those of a real cluster, under the mixed workload if it has its databases."""
+    """Return the instruments of a real cluster, with the mixed workload if ``mixed`` is given."""
     return Instruments(
-        # A report holds back replay: the workload's verdict says whether replicas catch up.
+        # A long query delays replay, so the workload itself checks that replicas catch up.
         lambda: problems(cluster, reads=not mixed),
         lambda: watching(cluster),
         lambda: loading(cluster),
@@ -79,8 +78,8 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
 
 
 def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
-    """Return what keeps the cluster from full health; empty when every endpoint serves too."""
-    # One request while a node recovers: a full look runs commands in its container, and slows it.
+    """Return what keeps the cluster from full health, including an endpoint that fails."""
+    # Ask Patroni alone first: a full status runs commands in a recovering node, and slows it.
     if found := replication_problems(cluster.topology, *Patroni(cluster).view()):
         return found
     seen = status.observe(cluster)
@@ -99,9 +98,9 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
 
 
 def succession(cluster: Cluster, since: datetime) -> float | None:
-    """Return after how many seconds a standby took the primary's lock; None when none did.
+    """Return after how many seconds a standby took the leader lock; None when none did.
 
-    Its pod's log says so, with the moment (docker/failover).
+    The time comes from the failover agent's log (docker/failover).
     """
     logs = (engine.logs(cluster.topology.container(node), since.isoformat()) for node in cluster.pg)
     taken = (line[:23] for log in logs for line in log.splitlines() if TAKEN in line)
@@ -110,13 +109,13 @@ def succession(cluster: Cluster, since: datetime) -> float | None:
 
 
 def alerts(cluster: Cluster, since: datetime) -> dict[str, float]:
-    """Return after how many seconds each alert fired; none where nobody watches the cluster."""
+    """Return after how many seconds each alert fired; nothing if there is no monitoring."""
     if not cluster.topology.watch:
         return {}
     found: dict[str, float] = {}
 
     def starting() -> str | None:
-        """Some faults restart it."""
+        """Retry, since some faults restart Prometheus."""
         try:
             found.update(Prometheus(cluster).fired(since))
         except CitadelleError as error:
@@ -128,7 +127,7 @@ def alerts(cluster: Cluster, since: datetime) -> dict[str, float]:
 
 
 def require(topology: Topology) -> None:
-    """Raise CitadelleError unless faults can be provoked, and seen, on this cluster."""
+    """Raise CitadelleError unless faults can be injected and observed on this cluster."""
     if topology.settings.pooling == "strict":
         raise CitadelleError(
             "POOLING=strict : le veilleur ne peut pas écrire sur chaque PostgreSQL. Lancez les "
@@ -140,7 +139,7 @@ def require(topology: Topology) -> None:
 def once(
     fault: Fault, context: FaultContext, tools: Instruments, hold: float | None = None
 ) -> Outcome:
-    """Play one fault on a healthy cluster and return what was seen.
+    """Play one fault on a healthy cluster and return its outcome.
 
     ``hold`` (seconds) replaces the fault's own duration.
 
@@ -156,7 +155,7 @@ def once(
             _baseline(judge, loads)
             with tools.workload() as workload:
                 struck = datetime.now(UTC)
-                held, during = _suffer(fault, context, loads, judge, incidents, hold)
+                held, during = _inject_and_restore(fault, context, loads, judge, incidents, hold)
                 # Crash recovery, pg_rewind and replay take longer under the workload.
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
                 healthy = _recover(seconds, tools, incidents)
@@ -181,7 +180,7 @@ def once(
     )
 
 
-def _suffer(
+def _inject_and_restore(
     fault: Fault,
     context: FaultContext,
     loads: Loads,
@@ -189,10 +188,10 @@ def _suffer(
     incidents: list[str],
     hold: float | None,
 ) -> tuple[float, Counter[tuple[str, Answer]]]:
-    """Provoke the fault, hold it, and undo it whatever happens.
+    """Inject the fault, hold it, and undo it whatever happens.
 
-    Return how long it lasted, and the watcher's answers once it was there and until it is undone:
-    a healthy primary answered before, and one that is healed answers after.
+    Return its duration, and the probes' answers between the injection and the restore only, since a
+    healthy primary answers before and after.
     """
     start = time.monotonic()
     context.mark = loads.mark
@@ -228,7 +227,7 @@ def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float 
     """Return the seconds to full health; None, with the reason, when nothing advances."""
     start = time.monotonic()
     try:
-        # Twice: a look that began just after the fault may have read etcd's state of before it.
+        # Check twice: a check that began just after the fault may have read stale state in etcd.
         for _ in range(2):
             await_health(tools, seconds, "Voir « invoke status ».")
     except CitadelleError as error:
@@ -250,9 +249,9 @@ def await_health(tools: Instruments, seconds: float, advice: str) -> None:
 
 
 def _baseline(judge: Judge, loads: Loads) -> None:
-    """Wait until every place is seen: at rest a replica says no, a load balancer leads on.
+    """Wait until every probe gets answers, and until each load has an acknowledged write.
 
-    And until each load writes: one that never did would have nothing to lose.
+    A load that never wrote would have nothing to lose.
     """
 
     def missing() -> str | None:
@@ -270,7 +269,7 @@ def _baseline(judge: Judge, loads: Loads) -> None:
 
 
 def let_pass(seconds: float, what: str) -> None:
-    """Let time pass: the load goes on, nothing is waited for."""
+    """Wait for a fixed time with a countdown, while the load goes on."""
     end = time.monotonic() + seconds
 
     def left() -> str | None:
@@ -288,7 +287,7 @@ def campaign(
     profile: Profile = SIMPLE,
     loads: Callable[[], AbstractContextManager[Loads]] | None = None,
 ) -> None:
-    """Play one fault after the other and show each outcome to ``seen``.
+    """Play the faults in turn, and pass each outcome to ``seen``.
 
     Raises:
         CitadelleError: when the cluster does not come back to health between two faults.

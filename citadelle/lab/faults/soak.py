@@ -1,4 +1,7 @@
-"""Random faults for a while, alone and in pairs; the same seed gives the same order."""
+"""`invoke chaos.soak`: random faults, alone and in pairs; the same seed gives the same order.
+
+In a pair, a fault strikes during another one, or during a backup, a rolling restart or a batch.
+"""
 
 from __future__ import annotations
 
@@ -26,25 +29,25 @@ from citadelle.lab.load.primary import Primary
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 
-# Not what takes an operator: planned changes, and the loss of the preferred site.
+# Faults that need an operator are left out: planned changes, and the preferred site's loss.
 UNAIDED = tuple(fault for fault in FAULTS if fault not in (*planned.FAULTS, drills.SITE))
-# After these, one replica has to be copied.
+# After these faults, one replica has to be rebuilt.
 DAMAGING = ("replica-efface", "replica-abime")
-# The monitor's decision, and the end of Patroni's copy.
+# These log lines show a rebuild: the monitor's decision, and the end of Patroni's copy.
 COPIED = re.compile("réparation : (restauration|copie)|replica has been created using")
 
 
 def draw(
     faults: Sequence[Fault], seed: int, seconds: float, *, repository: bool = True
 ) -> Iterator[Fault]:
-    """Yield faults until the time is over, each once before any comes again, then a pair.
+    """Yield single faults and pairs in turn until the time is over, in shuffled rounds.
 
-    Without their targets: these are medians, which `chaos.run --runs 5` judges.
+    Their targets are removed, because these apply to medians, which `chaos.run --runs 5` checks.
     """
     end = time.monotonic() + seconds
 
     def shuffled(some: Sequence[Fault]) -> Iterator[Fault]:
-        order = random.Random(seed)  # noqa: S311  # to be played again
+        order = random.Random(seed)  # noqa: S311  # the order must be reproducible
         while some:
             yield from order.sample(some, len(some))
 
@@ -64,7 +67,7 @@ class Soak:
         self.cluster = cluster
         # By run, the last sequence of each client.
         self.runs: dict[UUID, dict[int, int]] = {}
-        # How many rows each had when it ended.
+        # By run, the number of rows that it had when it ended.
         self.present: dict[UUID, int] = {}
 
     @contextmanager
@@ -77,7 +80,7 @@ class Soak:
             self.present[load.run] = load.result.verdict.kept + load.result.verdict.doubt_present
 
     def after(self, outcome: Outcome) -> Outcome:
-        """Return it with an incident if a sound node was overwritten."""
+        """Return the outcome, with an incident added if a healthy node was rebuilt."""
         topology, name = self.cluster.topology, outcome.fault.name
         logs = {n: engine.logs(topology.container(n), outcome.started) for n in topology.pg}
         copied = [node for node, log in logs.items() if COPIED.search(log)]
@@ -87,7 +90,7 @@ class Soak:
         return replace(outcome, incidents=(*outcome.incidents, incident))
 
     def end(self, last: Outcome) -> Outcome:
-        """Return the last outcome with what a restore holds of the whole ledger."""
+        """Restore the backup, and add to the last outcome whether it holds the whole ledger."""
         try:
             note = self._restore() if self.cluster.topology.backup else "pas de dépôt"
         except CitadelleError as error:
@@ -96,7 +99,7 @@ class Soak:
         return replace(last, notes=(*last.notes, f"restauration finale : {note}"))
 
     def _restore(self) -> str:
-        """Compare it with the primary, whose rows were checked after each fault."""
+        """Compare a restored copy with the primary, whose rows were checked after each fault."""
         backups.flush_whole(self.cluster)
         total = 0
         with restore_drill.apart(self.cluster) as copy, closing(Primary(self.cluster)) as primary:

@@ -15,13 +15,13 @@ from citadelle.lab.faults.outcome import EndpointStats, Outcome, missed
 
 @dataclass(frozen=True)
 class Line:
-    """One fault over its runs; times in seconds, None when no run has any.
+    """The runs of one fault, aggregated; times are in seconds, and None when no run has one.
 
-    ``gap``, ``health`` and the numbers of errors are medians; ``worst_gap`` is the longest of
-    all; ``lost``, ``phantom`` and ``dual`` are sums over both endpoints and all runs, but for
-    ``uncompared`` ledgers and for runs whose watcher was ``blind``, of which nothing is known.
-    ``alerts`` has the earliest moment of each alert. ``problems``: targets are judged on the
-    medians, failures one by one.
+    ``gap``, ``health`` and the error counts are medians, and ``worst_gap`` is the maximum.
+    ``lost``, ``phantom`` and ``dual`` are sums over both endpoints and all runs; nothing is known
+    of the ``uncompared`` ledgers, nor of the runs whose probes were ``blind``. ``alerts`` has the
+    earliest time of each alert. In ``problems``, targets are checked on the medians and failures
+    run by run.
     """
 
     fault: Fault
@@ -52,14 +52,14 @@ class Line:
 
 @dataclass(frozen=True)
 class Headline:
-    """One promise over all faults: kept, broken, or not verified."""
+    """A guarantee over all faults, which is kept, broken or not verified."""
 
     kept: bool
     text: str
 
 
 def headlines(found: Sequence[Line]) -> tuple[Headline, Headline]:
-    """Return what became of acknowledged writes, and of the one primary; what nobody saw is ✘."""
+    """Return the verdicts on lost writes and on split brain; an unverified one is a failure."""
     runs = sum(line.runs for line in found)
     lost = sum(line.lost + line.phantom for line in found)
     dual = sum(line.dual for line in found)

@@ -1,8 +1,9 @@
-"""Who accepts a write at this moment? Asked five times a second, by writes really committed.
+"""Detect a split brain: five times a second, try to commit a write on every server.
 
-Each PostgreSQL is asked itself, and whoever each load balancer leads to. The watcher is the
-application's role, on the host: he reaches each pod by its own address, past HAProxy. Nothing
-that he asks may outlast a few seconds, whatever the fault.
+A probe connects from the host as the application's role, to each PostgreSQL by its own address and
+through each HAProxy. No attempt may last more than a few seconds, whatever the fault. Only an
+acknowledged commit shows that a server accepts writes; answering a query, or writing a row that it
+cannot commit, does not.
 """
 
 from __future__ import annotations
@@ -19,25 +20,26 @@ import psycopg
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, tunnel
 from citadelle.lab.faults.judge import Answer, Judge, Sample
-from citadelle.lab.load.session import Connection, patient
+from citadelle.lab.load import session
+from citadelle.lab.load.session import Connection
 from citadelle.model.cluster import Cluster
 
 PERIOD_SECONDS = 0.2
 # A commit takes milliseconds; one that waits for a dead standby is not acknowledged.
 ANSWER_SECONDS = 1.0
-# libpq's smallest (manual, 34.1.2, connect_timeout).
+# This is the smallest connect_timeout that libpq accepts (manual, 34.1.2).
 CONNECT_SECONDS = 2
-# A load balancer decides per connection: a new one each second sees where it leads now.
+# HAProxy routes per connection, so a probe reconnects each second to see the current route.
 RENEW_SECONDS = 1.0
-# A probe in the middle of a connection and of a write, and then some.
+# This is longer than a probe needs to finish a connection and a write.
 JOIN_SECONDS = 10.0
 
 TABLE = """
 CREATE TABLE IF NOT EXISTS citadelle_watch
     (probe text PRIMARY KEY, writes bigint NOT NULL DEFAULT 1)"""
 DROP = "DROP TABLE IF EXISTS citadelle_watch"
-# One statement without parameters: one simple query, whose end comes after the commit.
-# `listen_addresses` holds the pod's own address: the server tells who it is, whoever led here.
+# Without parameters this is one simple query, whose answer comes after the commit.
+# `listen_addresses` holds the pod's own address, which identifies the server behind any proxy.
 WRITE = """
 INSERT INTO citadelle_watch AS w (probe) VALUES ('{probe}')
 ON CONFLICT (probe) DO UPDATE SET writes = w.writes + 1
@@ -47,7 +49,7 @@ RETURNING pg_catalog.current_setting('listen_addresses'),
 
 @dataclass(frozen=True)
 class Place:
-    """Where a probe asks, and for how long it keeps a connection (seconds; None: always)."""
+    """The target of a probe, and how long it keeps a connection (seconds; None: for ever)."""
 
     name: str
     parameters: dict[str, Any]
@@ -73,7 +75,7 @@ def places(cluster: Cluster) -> list[Place]:
 
 
 class Probe:
-    """One place, one connection, one write per call."""
+    """Tries one write per call on one target, over a connection that it keeps."""
 
     def __init__(self, place: Place, names: dict[str, str]) -> None:
         self.place = place
@@ -83,7 +85,7 @@ class Probe:
         self._statement = WRITE.format(probe=place.name).encode()
 
     def sample(self) -> Sample:
-        """Try once to write; a failure is an answer too."""
+        """Try to write once, and return how the attempt ended."""
         started = time.monotonic()
         try:
             connection = self._current()
@@ -96,7 +98,7 @@ class Probe:
         return self._acknowledged(started, row)
 
     def close(self) -> None:
-        """Leave without a word to a server that may not listen."""
+        """Close the connection without waiting for the server."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -106,13 +108,13 @@ class Probe:
         if renewed is not None and time.monotonic() - self._opened > renewed:
             self.close()
         if self._connection is None:
-            expired = patient(lambda since: time.monotonic() - since > ANSWER_SECONDS)
-            self._connection = expired.connect(**self.place.parameters, autocommit=True)
+            timed = session.patient(lambda since: time.monotonic() - since > ANSWER_SECONDS)
+            self._connection = timed.connect(**self.place.parameters, autocommit=True)
             self._opened = time.monotonic()
         return self._connection
 
     def _failed(self, started: float, connection: Connection, error: psycopg.Error) -> Sample:
-        """A server that says no keeps its connection; one that says nothing loses it."""
+        """Keep the connection if the server refused the write; drop it if it was silent."""
         if error.sqlstate is not None and not connection.closed:
             return self._ended(started, Answer.REFUSED)
         self.close()
@@ -130,7 +132,7 @@ class Probe:
 
 @contextmanager
 def watching(cluster: Cluster) -> Iterator[Judge]:
-    """Look at every place while the block lasts; the judge knows more and more.
+    """Probe every target during the block, and yield the detector that receives the samples.
 
     Raises:
         CitadelleError: when the table cannot be made, or a probe does not end.
@@ -141,14 +143,14 @@ def watching(cluster: Cluster) -> Iterator[Judge]:
     judge, stop = Judge(place.name for place in found), threading.Event()
     died: list[BaseException] = []
 
-    def look(place: Place) -> None:
+    def probe(place: Place) -> None:
         try:
             repeat(Probe(place, names), judge.add, stop)
         except BaseException as error:
             died.append(error)
             raise
 
-    threads = [threading.Thread(target=look, args=(place,), daemon=True) for place in found]
+    threads = [threading.Thread(target=probe, args=(place,), daemon=True) for place in found]
     for thread in threads:
         thread.start()
     try:
@@ -164,7 +166,7 @@ def watching(cluster: Cluster) -> Iterator[Judge]:
 
 
 def repeat(probe: Probe, report: Callable[[Sample], None], stop: threading.Event) -> None:
-    """Sample at a fixed rhythm; a sample that took longer is followed by the next at once."""
+    """Sample at a fixed rate; after a sample that took longer, take the next one at once."""
     try:
         while not stop.is_set():
             start = time.monotonic()
@@ -179,7 +181,7 @@ def _prepare(cluster: Cluster) -> None:
 
 
 def clear(cluster: Cluster) -> None:
-    """Remove the watcher's table; CitadelleError when the cluster takes no write."""
+    """Drop the probes' table; raise CitadelleError when the cluster accepts no write."""
     _by_application(cluster, DROP)
 
 
@@ -188,5 +190,5 @@ def _by_application(cluster: Cluster, statement: str) -> None:
         with connect.connection(cluster, "rw") as connection:
             connection.execute(statement.encode())
     except psycopg.Error as error:
-        said = " ".join(str(error).split())
-        raise CitadelleError(f"Table du veilleur : {said}\nVoir « invoke status ».") from None
+        reason = " ".join(str(error).split())
+        raise CitadelleError(f"Table du veilleur : {reason}\nVoir « invoke status ».") from None

@@ -1,1 +1,1 @@
-"""`invoke stress`: an application's load, every acknowledged write accounted for."""
+"""The load generator, its ledger of acknowledged writes, and the mixed workload."""

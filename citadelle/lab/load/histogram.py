@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from array import array
 
-# A bucket's upper bound is 5 % above its lower one: a percentile is overstated by at most 5 %.
+# A bucket is 5 % wide, so a percentile is overstated by at most 5 %.
 GROWTH = 1.05
-# Below 10 µs is the client's own noise; above 1,000 s nothing waits (see session.ANSWER_SECONDS).
+# Latencies under 10 µs are noise, and no client waits 1,000 s (session.ANSWER_SECONDS).
 LOWEST_SECONDS = 1e-5
 HIGHEST_SECONDS = 1e3
 
@@ -16,7 +16,7 @@ BUCKETS = math.ceil(math.log(HIGHEST_SECONDS / LOWEST_SECONDS) / _LOG_GROWTH) + 
 
 
 class Histogram:
-    """Counts of latencies (seconds) per bucket, and the exact maximum."""
+    """Counts latencies (seconds) in logarithmic buckets, and keeps the exact maximum."""
 
     def __init__(self) -> None:
         self.counts = array("Q", bytes(8 * BUCKETS))
@@ -38,7 +38,7 @@ class Histogram:
         self.maximum = max(self.maximum, other.maximum)
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Reset the counts."""
         self.counts = array("Q", bytes(8 * BUCKETS))
         self.count = 0
         self.maximum = 0.0
@@ -46,8 +46,8 @@ class Histogram:
     def percentile(self, percent: float) -> float:
         """Return the latency (s) that ``percent`` % of requests do not exceed; NaN when empty.
 
-        Nearest rank, upper bound of the bucket, never above the maximum: the true value lies at
-        most GROWTH below.
+        It is the upper bound of the bucket of the nearest rank, capped at the maximum. The true
+        value is lower by a factor of GROWTH at most.
         """
         if not self.count:
             return math.nan

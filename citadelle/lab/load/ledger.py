@@ -1,7 +1,7 @@
-"""What the clients know of their writes, on the operator's disk: one file per client.
+"""The ledger of the writes that clients sent, and its comparison with the primary's rows.
 
-A client writes its file in the order of its sequences, so that the whole ledger is read in the
-primary key's order without sorting anything, and memory stays flat however long the run.
+Each client appends to its own file, on the operator's disk, in sequence order. The ledger is thus
+read in primary key order without a sort, and memory stays flat however long the run.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ CHUNK = RECORD.size * 2048
 
 
 class WriteOutcome(IntEnum):
-    """What the application was told of a write that it sent."""
+    """How a write ended, as the application saw it."""
 
     ACKNOWLEDGED = 1
     REFUSED = 2  # an error that says that nothing was written
@@ -41,7 +41,7 @@ class Entry(NamedTuple):
 
 
 class Book:
-    """The file of one client: append-only, buffered."""
+    """The ledger file of one client, which is append-only and buffered."""
 
     def __init__(self, path: Path, client: int) -> None:
         self.client = client
@@ -57,17 +57,17 @@ class Book:
         self._file.write(RECORD.pack(outcome, self.client, sequence, at, server, timeline))
 
     def flush(self) -> None:
-        """Hand what is buffered to the system; harmless once closed."""
+        """Flush the buffer, unless the file is closed."""
         if not self._file.closed:
             self._file.flush()
 
     def close(self) -> None:
-        """Write the rest."""
+        """Flush and close the file."""
         self._file.close()
 
 
 class Ledger:
-    """The files of one run, in a directory of its own (created)."""
+    """The files of one run, in a directory that this class creates for it."""
 
     def __init__(self, directory: Path, clients: int) -> None:
         self.run = uuid.uuid4()
@@ -81,7 +81,7 @@ class Ledger:
             book.flush()
 
     def close(self) -> None:
-        """Write the rest of every file."""
+        """Flush and close every file."""
         for book in self.books:
             book.close()
 

@@ -10,13 +10,13 @@ from citadelle.base.progress import console
 from citadelle.lab.load.load import Load
 from citadelle.lab.load.recorder import Snapshot
 
-# A reader's eye, and a log that nobody watches.
+# How often the progress line is refreshed on a terminal, and printed in a log.
 TERMINAL_SECONDS = 0.25
 LOG_SECONDS = 5.0
 
 
 def follow(load: Load) -> None:
-    """Show the line until the clients have ended; on a terminal it stays in its place."""
+    """Show the progress line until the clients have ended; a terminal updates it in place."""
     if not console.is_terminal:
         while not load.wait(LOG_SECONDS):
             console.print(line(load.snapshot()))

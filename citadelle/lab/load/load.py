@@ -93,12 +93,12 @@ class Load(LoadGenerator):
 
     @property
     def run(self) -> UUID:
-        """The identity of the run in the ledger's table."""
+        """The identifier of the run in the ledger's table."""
         return self.ledger.run
 
     @property
     def result(self) -> Result:
-        """What was seen; CitadelleError while the run is not over."""
+        """The result of the run; raises CitadelleError while the run is not over."""
         if self._result is None:
             raise CitadelleError("La charge court encore : son résultat vient après la fin.")
         return self._result
@@ -112,7 +112,7 @@ class Load(LoadGenerator):
         self.start_job(FLUSH_SECONDS, self.ledger.flush)
 
     def mark(self, text: str) -> None:
-        """Put a mark on the time line: a fault injected, a fault ended."""
+        """Record an event on the timeline, such as the start or the end of a fault."""
         self.recorder.mark(text)
 
     def snapshot(self) -> Snapshot:
@@ -120,7 +120,7 @@ class Load(LoadGenerator):
         return self.recorder.snapshot()
 
     def conclude(self, verdict: Verdict) -> None:
-        """Make the result, once the ledger has been compared."""
+        """Build the result, once the ledger has been compared with the primary."""
         seen, total = self.recorder, self.recorder.total
         handled = seen.acknowledged + seen.reads + sum(e.count for e in seen.errors())
         owed = self.pace.due()

@@ -1,4 +1,4 @@
-"""What a stress run does, for how long, and what it must not exceed."""
+"""The options and thresholds of a load, and the schedule of its requests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from citadelle.base.errors import CitadelleError
 
 MODES = ("rw", "ro", "mixed")
 PATHS = ("pooled", "rw", "ro")
-# Each client is a thread of one Python process: beyond, the client is what is measured.
+# Each client is a thread of one Python process; with more, Python is what gets measured.
 MAX_THREADS = 1000
 # How long a pool keeps a connection: psycopg_pool's own default (`max_lifetime`).
 LIFETIME_SECONDS = 3600.0
@@ -28,14 +28,13 @@ THRESHOLDS = {
 
 @dataclass(frozen=True)
 class LoadPlan:
-    """One run; with neither duration nor requests it lasts until it is stopped.
+    """The options of one run; without a duration or a request count, it lasts until stopped.
 
-    ``path`` is the entrance: the poolers, or the load balancers' R/W or R/O port. ``mixed`` is
-    one write, one read in turn. ``rate`` (requests per second, all threads together) makes an
-    open loop: latency counts from the moment when a request was due. Not ``kept``: a connection
-    per request, and no pool. Kept, the pool replaces each connection before it is
-    ``lifetime_seconds`` old, between two requests. ``fail_on`` maps names of THRESHOLDS to
-    numbers in their units.
+    ``path`` is the endpoint: the poolers, or the load balancers' R/W or R/O port. The mode
+    ``mixed`` alternates writes and reads. ``rate`` (requests per second, all threads together)
+    makes an open loop, where latency counts from the time when a request was due. With ``kept``, a
+    pool replaces each connection between two requests, before it is ``lifetime_seconds`` old;
+    without it, each request connects. ``fail_on`` maps names of THRESHOLDS to limits.
 
     Raises:
         CitadelleError: with every contradiction, one line each.
@@ -59,12 +58,12 @@ class LoadPlan:
 
     @property
     def writes(self) -> bool:
-        """Tell whether some requests write."""
+        """Whether some requests write."""
         return self.mode != "ro"
 
     @property
     def service(self) -> str:
-        """The entrance by its name in :mod:`citadelle.clients.connect`."""
+        """The name of the endpoint in :mod:`citadelle.clients.connect`."""
         return "pooled_ro" if self.path == "pooled" and not self.writes else self.path
 
     def _numbers(self) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The workload's two databases: added as `invoke db.add` does, and dropped at the end."""
+"""Add the mixed workload's two databases as `invoke db.add` does, and drop them at the end."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from citadelle.observe.operations import dr_state
 
 REPORTS, BATCHES = WORKLOAD_DATABASES
 NAMES = " et ".join(WORKLOAD_DATABASES)
-# With POOLING=strict, what stands for a session on 5000 and on 5001.
+# With POOLING=strict, these pooler endpoints replace sessions on ports 5000 and 5001.
 THROUGH_POOLER = {"rw": "pooled_session", "ro": "pooled_ro"}
 
 OperatorLock = Callable[[], AbstractContextManager[object]]
@@ -32,7 +32,7 @@ OperatorLock = Callable[[], AbstractContextManager[object]]
 
 @dataclass(frozen=True)
 class Databases:
-    """A cluster that has them, and the password of each one's role."""
+    """A cluster that has the workload's databases, and the password of each one's role."""
 
     cluster: Cluster
     passwords: Mapping[str, Secret]
@@ -49,16 +49,17 @@ class Databases:
         return connect.parameters(cluster, service)
 
 
-# What provides a load's databases; the simple profile has none of its own.
+# A profile provides the databases of a load; the simple profile has none of its own.
 Profile = AbstractContextManager[Databases | None]
 SIMPLE: Profile = nullcontext()
 
 
 @contextmanager
 def provisioned(cluster: Cluster, operator_lock: OperatorLock = nullcontext) -> Iterator[Databases]:
-    """Have them while the block lasts; those that a killed run left are taken over.
+    """Add the databases for the duration of the block, reusing those that a killed run left.
 
-    They stand in ``.env`` meanwhile, and the lock is free: `invoke roll` may run, and keeps them.
+    Meanwhile they are listed in ``.env`` and the operator lock is free, so `invoke roll` may run,
+    and keeps them.
 
     Raises:
         CitadelleError: with nothing touched, when the cluster is not healthy, changes are pending
@@ -84,7 +85,7 @@ def _add(cluster: Cluster) -> Databases:
 
 
 def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
-    """Drop them; a cluster that cannot do so now must not hide what the run showed."""
+    """Drop the databases; a failure is only a warning, so that it does not hide the result."""
     try:
         cluster = Cluster.load(cluster.home)
         if {*WORKLOAD_DATABASES}.isdisjoint(cluster.settings.extra_databases):
@@ -104,7 +105,7 @@ def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
 
 
 def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
-    """Put these beside the operator's databases, by a reload; return the cluster as it is then."""
+    """Add ``own`` to the operator's EXTRA_DATABASES by a reload; return the updated cluster."""
     dr_state.refuse(cluster.home, "Changer les bases de la charge mixte")
     planner.refuse_pending(cluster)
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]

@@ -1,4 +1,4 @@
-"""What must hold after any fault or operation: commits kept, replicas streaming, WAL archived."""
+"""Check after a fault or an operation for lost commits, stalled replicas and archive gaps."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from citadelle.lab.load.primary import READ_SECONDS
 from citadelle.lab.load.session import PatientConnection
 from citadelle.model.cluster import Cluster
 
-# What has not advanced for so long will not without help.
+# Replication or archiving that makes no progress for this long is considered stuck.
 STALLED_SECONDS = 90.0
 STREAMING = """
 SELECT application_name, coalesce(replay_lsn - '0/0', 0) FROM pg_stat_replication
@@ -31,13 +31,13 @@ POSITION = "SELECT pg_current_wal_flush_lsn() - '0/0';"
 
 
 def commits(databases: Databases) -> set[UUID]:
-    """Return the transactions that the primary has; CitadelleError when none answers."""
+    """Return the keys of the commits on the primary; raise CitadelleError if none answers."""
     found: set[UUID] = set()
 
     def unread() -> str | None:
         try:
             with closing(PatientConnection.connect(**databases.parameters(BATCHES, "rw"))) as rw:
-                # FOR SHARE: refused by a node that is still in recovery, where rows may lack.
+                # A node still in recovery may lack rows, and it refuses FOR SHARE.
                 found.update(key for (key,) in rw.execute("SELECT id FROM commits FOR SHARE"))
         except psycopg.Error as error:
             return " ".join(str(error).split())
@@ -48,7 +48,7 @@ def commits(databases: Databases) -> set[UUID]:
 
 
 def replication(cluster: Cluster) -> list[str]:
-    """Return why a replica does not stream, or does not replay all that is written by now."""
+    """Wait until every replica has replayed the current WAL; return the problem if one stalls."""
 
     def ask(sql: str) -> str:
         return postgres.run_sql(cluster.topology, leader, sql)
@@ -67,7 +67,7 @@ def replication(cluster: Cluster) -> list[str]:
         leader = Patroni(cluster).require_leader()
         target = int(ask(POSITION))
         wait_advancing(behind, "Réplication", STALLED_SECONDS, "Voir « invoke status ».")
-        # ... and that readers are led to them again.
+        # Also wait until HAProxy routes reads to the replicas again.
         readiness.wait_settled(cluster)
     except CitadelleError as error:
         return [str(error)]
@@ -75,7 +75,7 @@ def replication(cluster: Cluster) -> list[str]:
 
 
 def gaps(cluster: Cluster) -> list[dict[str, float]]:
-    """Return the gaps of the WAL archive, once all that is written by now should be in it."""
+    """Flush the current WAL to the archive, then return the archive's gaps."""
     backups.flush(cluster)
     # PostgreSQL counts a dropped segment as archived: the gap only shows once another follows it.
     backups.flush(cluster)
@@ -83,7 +83,7 @@ def gaps(cluster: Cluster) -> list[dict[str, float]]:
 
 
 def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
-    """Return the gaps that are not among the ``known`` ones, or why nobody can tell."""
+    """Describe the archive's gaps that are not among the ``known`` ones, or why that failed."""
 
     def shown(seconds: float) -> str:
         return repository.shown(datetime.fromtimestamp(seconds, UTC), cluster.settings)

@@ -32,9 +32,9 @@ from citadelle.model.cluster import Cluster
 
 START_SECONDS = 120.0
 TRANSACTION_SECONDS = 20.0
-# Longer than a standby lets a reader hold back replay (max_standby_streaming_delay, 30 s).
+# This is longer than a standby lets a query delay replay (max_standby_streaming_delay, 30 s).
 REPORT_SECONDS = 45.0
-# Rows of a kilobyte: two WAL segments, more than the lag that HAProxy allows a replica.
+# These rows of 1 kB fill two WAL segments, more than the lag that HAProxy allows a replica.
 BURST_ROWS, BURST_PAUSE_SECONDS = 32_000, 15.0
 RETRY_SECONDS = 0.5
 NAME = "citadelle-mixte"
@@ -51,8 +51,8 @@ TABLES = {
     """,
 }
 BURST = "INSERT INTO staging SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, %s) AS n"
-# CHECKPOINT is always immediate. Starting a backup asks for a spread one, which goes on when
-# nobody waits for it any more; the backup ends with the session.
+# CHECKPOINT is always immediate. Starting a backup requests a spread checkpoint, which goes on
+# after the statement is cancelled; the backup itself ends with the session.
 SPREAD_CHECKPOINT = """
 SET statement_timeout = '500ms';
 DO $$ BEGIN PERFORM pg_backup_start('charge mixte', fast => false);
@@ -129,7 +129,7 @@ def _classify(error: Exception) -> tuple[str, str]:
 
 
 def _transaction(offset: float, client: MixedClient, connection: Connection) -> bool:
-    """Commit by the clock, so that two clients stay half a period apart after any error."""
+    """Commit at fixed times, so that two clients stay half a period apart after any error."""
     with client.transaction(connection):
         seconds = TRANSACTION_SECONDS - (time.monotonic() + offset) % TRANSACTION_SECONDS
         return client.repeat(connection, "SELECT pg_sleep(0.2)", seconds)
@@ -185,9 +185,9 @@ class Workload(LoadGenerator):
         self.report: MixedReport | None = None
 
     def idle(self) -> str | None:
-        """Return the clients that are not at work yet.
+        """Describe the clients that are not at work yet; return None when all are.
 
-        The second VACUUM removes rows that the report may see; the first may precede it.
+        Two VACUUMs are required, because the first may run before the report takes its snapshot.
         """
         first = {"update": 2, "bulk": 1}
         late = [
@@ -200,7 +200,7 @@ class Workload(LoadGenerator):
 
 @contextmanager
 def running(databases: Databases) -> Iterator[Workload]:
-    """Have every kind of client at work while the block lasts, then judge the cluster.
+    """Run the mixed workload during the block, then check the cluster and set ``report``.
 
     Raises:
         CitadelleError: before the block, when a kind of client is not served.
@@ -232,12 +232,12 @@ def running(databases: Databases) -> Iterator[Workload]:
 
 
 def beside(databases: Databases | None) -> AbstractContextManager[Workload | None]:
-    """Return what runs beside the ledger's writes: nothing with the simple profile."""
+    """Return a context that runs the mixed workload, or nothing with the simple profile."""
     return running(databases) if databases else nullcontext()
 
 
 def _create_tables(databases: Databases) -> None:
-    """Make them anew, and wait until the replicas have them."""
+    """Recreate the workload's tables, and wait until the replicas have them."""
     try:
         for name, sql in TABLES.items():
             with psycopg.connect(**databases.parameters(name, "rw")) as connection:

@@ -1,4 +1,4 @@
-"""When each request is due, and when the run is over."""
+"""The options and thresholds of a load, and the schedule of its requests."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ Clock = Callable[[], float]
 
 
 class Pace:
-    """Hands out requests to clients; whoever is free takes the next one.
+    """Schedules the requests of a run; the first free client takes the next one.
 
-    In an open loop the n-th request is due n / rate seconds after the start, whether or not
-    somebody was free to send it: a stall delays requests, it does not cancel them.
+    In an open loop the n-th request is due n / rate seconds after the start, whether or not a
+    client is free to send it. A stall therefore delays requests and does not cancel them.
     """
 
     def __init__(self, plan: LoadPlan, clock: Clock = time.monotonic) -> None:
@@ -34,7 +34,7 @@ class Pace:
         """Wait for the next request and return when it was due (clock); None when it is over."""
         number = next(self._numbers)
         if self.plan.requests is not None and number >= self.plan.requests:
-            # The last client to find nothing ends the run: others may hold the last numbers.
+            # Only the last idle client ends the run, as others may hold the last requests.
             if next(self._idle) >= self.plan.threads:
                 self.stop()
             return None
@@ -57,16 +57,16 @@ class Pace:
         self._stopped.set()
 
     def over(self) -> bool:
-        """Tell whether no request may start any more."""
+        """Return whether the run has ended, so that no request may start."""
         return self.clock() >= self._end
 
     @property
     def end(self) -> float:
-        """The moment (clock) when it ended or will end; infinite if nobody knows yet."""
+        """The time at which the run ended or will end; infinite while that is unknown."""
         return self._end
 
     def due(self) -> int | None:
-        """Return how many requests an open loop owed by its end; None in a closed loop."""
+        """Return how many requests were due by the end of an open loop; None if closed."""
         if not self.plan.rate or not math.isfinite(self._end):
             return None
         owed = math.ceil((self._end - self.start) * self.plan.rate)

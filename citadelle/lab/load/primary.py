@@ -1,4 +1,7 @@
-"""The ledger's table: made before a run, read in order after it, cleared."""
+"""The ledger's table: the clients' statements, and its creation, reading and cleanup.
+
+Each statement of a client is prepared, and is its own transaction.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ from citadelle.model.cluster import Cluster
 # How long the primary may take to come back after the fault that the run went through: a lease,
 # a promotion, a crash recovery.
 READ_SECONDS = 180
-# Rows per page: some milliseconds of work, a megabyte at most in memory.
+# A page of this many rows takes a few milliseconds, and a megabyte of memory at most.
 PAGE = 10_000
-# Rows left by a run that was killed, or kept to be examined, go after this.
+# Rows that a killed run left, or that were kept for inspection, are deleted at this age.
 KEEP = timedelta(days=7)
 
 PAGE_OF_ROWS = """
@@ -36,7 +39,7 @@ T = TypeVar("T")
 
 
 class Primary:
-    """The primary, as the application reaches it: 5000, or the poolers when POOLING=strict."""
+    """The table on the primary, reached by port 5000, or by the poolers if POOLING=strict."""
 
     def __init__(self, cluster: Cluster) -> None:
         service = "pooled" if cluster.settings.pooling == "strict" else "rw"
@@ -44,7 +47,7 @@ class Primary:
         self._connection: psycopg.Connection[Any] | None = None
 
     def prepare(self) -> None:
-        """Make the table and write to it once; CitadelleError when the cluster does not write."""
+        """Create the table and write to it once; raise CitadelleError if that fails."""
         try:
             with PatientConnection.connect(**self._parameters) as connection:
                 # Two runs that start together would both create the table, and one would fail.
@@ -60,9 +63,9 @@ class Primary:
             ) from None
 
     def rows(self, run: UUID) -> Iterator[Key]:
-        """Yield the keys of a run in order, a page in memory at a time.
+        """Yield the keys of a run in order, with one page in memory at a time.
 
-        A page that fails is asked again, until READ_SECONDS: CitadelleError then.
+        A page that fails is retried for READ_SECONDS, and then CitadelleError is raised.
         """
         last: Key = (-1, -1)
         while page := self._retried(partial(_page, run=run, last=last)):
@@ -82,7 +85,7 @@ class Primary:
             self._connection = None
 
     def _retried(self, work: Callable[[psycopg.Connection[Any]], T]) -> T:
-        """Do it on the primary, anew after a lost connection; CitadelleError in the end."""
+        """Call ``work`` on the primary, and retry on errors for up to READ_SECONDS."""
         found: list[T] = []
 
         def attempt() -> str | None:
@@ -103,7 +106,7 @@ class Primary:
 
 
 def _refuse_a_replica(connection: psycopg.Connection[Any]) -> None:
-    """What a replica lacks is not lost."""
+    """Raise on a replica, since a row that it lacks is not necessarily lost."""
     if connection.execute("SELECT pg_is_in_recovery()").fetchone() != (False,):
         raise psycopg.OperationalError("l'entrée des écritures mène à un réplica")
 

@@ -1,7 +1,7 @@
-"""What clients saw, second by second, in memory that does not grow with requests.
+"""Record the latencies, errors and write gaps of a load, in memory independent of its rate.
 
-One open second holds a histogram; a closed one keeps five numbers (40 bytes). The clock is
-monotonic: setting the machine's time changes no figure.
+The current second has a histogram; a closed one keeps five numbers (40 bytes). The clock is
+monotonic, so setting the machine's time changes no figure.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from citadelle.lab.load.histogram import Histogram
 from citadelle.lab.load.pace import Clock
 from citadelle.lab.load.result import ErrorClass, Gap, Mark, Second, milliseconds
 
-# What a closed second keeps: requests answered, errors, p50, p99, maximum (s).
+# A closed second keeps: requests answered, errors, and p50, p99 and maximum in seconds.
 COLUMNS = 5
-# Enough to recognise an error; libpq lists every host that it tried.
+# This is enough to recognise an error; libpq lists every host that it tried.
 MESSAGE_LENGTH = 400
 
 
@@ -37,14 +37,14 @@ class Snapshot:
 
 
 def describe(error: Exception) -> tuple[str, str]:
-    """Return an error's class, SQLSTATE's two characters or its name, and its message."""
+    """Return an error's class (of its SQLSTATE, or else its type's name) and its message."""
     state = error.sqlstate if isinstance(error, psycopg.Error) else None
     message = " ".join(str(error).split())[:MESSAGE_LENGTH]
     return state[:2] if state else type(error).__name__, message
 
 
 class Recorder:
-    """Counts, latencies, errors, gaps and marks of one run; safe from any thread."""
+    """The counts, latencies, errors, gaps and marks of one run. It is thread-safe."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Recorder:
         self._marks: list[Mark] = []
 
     def answered(self, due: float, now: float, *, write: bool) -> None:
-        """Count a request due and answered at these moments (clock)."""
+        """Count a request that was due and answered at these times of the clock."""
         with self._lock:
             self._roll(now)
             self._second.add(now - due)
@@ -95,12 +95,12 @@ class Recorder:
             self._count(self._errors, stage, error, now - self.start)
 
     def refused(self, error: Exception) -> None:
-        """Count an attempt to connect that the pool hides from the application by another one."""
+        """Count a failed connection attempt that the pool hid by retrying."""
         with self._lock:
             self._count(self._refusals, "connexion", error, self.clock() - self.start)
 
     def mark(self, text: str) -> None:
-        """Put a mark on the time line, now."""
+        """Record an event on the timeline."""
         with self._lock:
             self._marks.append(Mark(self.clock() - self.start, text))
 
@@ -113,7 +113,7 @@ class Recorder:
                 self._close()
 
     def snapshot(self) -> Snapshot:
-        """Return the state now; a gap that is still open counts."""
+        """Return the current figures, including a gap that is still open."""
         with self._lock:
             now = self.clock()
             self._roll(now)
@@ -124,7 +124,7 @@ class Recorder:
             return Snapshot(now - self.start, answered, last, self.errors(), gap)
 
     def errors(self) -> tuple[ErrorClass, ...]:
-        """Return what the application saw, the most frequent first."""
+        """Return the errors that the application saw, the most frequent first."""
         return tuple(sorted(self._errors.values(), key=lambda e: -e.count))
 
     def refusals(self) -> tuple[ErrorClass, ...]:

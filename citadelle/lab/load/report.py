@@ -39,7 +39,7 @@ def describe(plan: LoadPlan) -> str:
 
 
 def rows(result: Result) -> list[tuple[str, str]]:
-    """Return the figures of a run, one per line."""
+    """Return the figures of a run as (label, value) pairs."""
     verdict = result.verdict
     latencies = (result.p50_ms, result.p99_ms, result.max_ms)
     found = [

@@ -1,4 +1,4 @@
-"""What a stress run showed: frozen, and judged against its plan."""
+"""The result of a load, and its check against the thresholds of its plan."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from citadelle.lab.load.verdict import Verdict
 
 @dataclass(frozen=True)
 class Second:
-    """One second of the time line; latencies are None when nothing was answered in it."""
+    """One second of the timeline; latencies are None when no request was answered in it."""
 
     at: int
     answered: int
@@ -26,7 +26,7 @@ class Second:
 
 @dataclass(frozen=True)
 class Mark:
-    """Something that happened ``at`` seconds after the start: a fault, its end."""
+    """An event ``at`` seconds after the start, such as a fault or its end."""
 
     at: float
     text: str
@@ -34,7 +34,7 @@ class Mark:
 
 @dataclass(frozen=True)
 class Gap:
-    """A time without any acknowledged write, in seconds after the start."""
+    """A period without any acknowledged write, which begins ``at`` seconds after the start."""
 
     at: float
     seconds: float
@@ -53,9 +53,10 @@ class ErrorClass:
 
 @dataclass(frozen=True)
 class ClientReport:
-    """One kind of client; ``errors`` and their first ``messages`` are by class.
+    """The figures of one kind of client of the mixed workload.
 
-    ``lost`` counts commits that were acknowledged and are missing; None when not looked for.
+    ``errors`` and their first ``messages`` are keyed by class. ``lost`` counts the acknowledged
+    commits that are missing, and is None when they were not checked.
     """
 
     name: str
@@ -69,9 +70,9 @@ class ClientReport:
 
 @dataclass(frozen=True)
 class MixedReport:
-    """One run; each tuple of texts says what is wrong, in French.
+    """The result of the mixed workload; each tuple of strings lists problems, in French.
 
-    ``unread``: why commits could not be looked for. ``archive`` is None without a repository.
+    ``unread`` says why the commits could not be checked. ``archive`` is None without a repository.
     """
 
     clients: tuple[ClientReport, ...]
@@ -80,7 +81,7 @@ class MixedReport:
     archive: tuple[str, ...] | None
 
     def problems(self, *, may_lose: bool = False) -> list[str]:
-        """Return the verdict: empty when it holds. Clients' errors are reported, not judged."""
+        """Return what fails the run. The clients' errors are reported, but fail nothing."""
         lost = [f"{c.title} : commits acquittés perdus : {c.lost}" for c in self.clients if c.lost]
         return [*([] if may_lose else lost), *self.unread, *self.replication, *(self.archive or ())]
 
@@ -94,11 +95,11 @@ class MixedReport:
 
 @dataclass(frozen=True)
 class Result:
-    """One run; latencies (ms) are those of answered requests, overstated by at most 5 %.
+    """The result of a load; latencies (ms) cover answered requests, and may be 5 % too high.
 
     ``longest_gap`` includes the time before the first and after the last write. ``refusals`` are
-    attempts to connect that the pool repeated: the application saw none of them. ``unsent`` are
-    requests that an open loop owed and that the end of the run overtook.
+    the connection attempts that the pool retried, which the application did not see. ``unsent``
+    counts the requests of an open loop that were due but not yet sent at the end.
     """
 
     plan: LoadPlan
@@ -188,5 +189,5 @@ MEASURES: dict[str, Callable[[Result], float | None]] = {
 
 
 def milliseconds(seconds: float) -> float | None:
-    """Return milliseconds to the microsecond; None for NaN, which JSON does not know."""
+    """Convert to milliseconds with three decimals; NaN, which JSON lacks, becomes None."""
     return None if math.isnan(seconds) else round(1000 * seconds, 3)

@@ -1,4 +1,4 @@
-"""`invoke stress`, and the same load around a fault: ``with running(...) as load``."""
+"""Run a load, for `invoke stress` or around any block: ``with running(...) as load``."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from citadelle.model.cluster import Cluster
 
 @contextmanager
 def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator[Load]:
-    """Run the load while the body lasts, then compare the ledger: ``load.result`` is ready.
+    """Run the load during the block, then compare the ledger and set ``load.result``.
 
-    The run may end before the body, by its plan; it is stopped at the end of the body in any
-    case. What is kept on disk and in the table is removed unless writes are lost or invented;
-    without ``erase``, the table keeps its rows until a later run finds them old.
+    The plan may end the run earlier; the end of the block always does. The ledger's files and rows
+    are removed unless writes are lost or phantom. Without ``erase``, the rows stay until a later
+    run deletes them as too old.
 
     Raises:
-        CitadelleError: when the cluster takes no write at the start, or the plan's entrance is
+        CitadelleError: when the cluster takes no write at the start, or the plan's endpoint is
             closed to applications.
     """
     _refuse_closed(cluster, plan)
@@ -54,10 +54,10 @@ def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator
 def main(
     cluster: Cluster, plan: LoadPlan, reports: Path = REPORTS, profile: Profile = SIMPLE
 ) -> int:
-    """Run, show the run as it goes, write reports/stress.html and .json; return the exit code.
+    """Run the load with a progress line, write the report, and return the exit code.
 
-    1 when writes are lost or invented, a threshold is exceeded or nothing succeeded. Ctrl-C ends
-    the load, not the command: what was seen so far is compared and reported.
+    The code is 1 when writes are lost or phantom, a threshold is exceeded or no request succeeded.
+    Ctrl-C ends the load but not the command, which still compares and reports.
     """
     console.print(report.describe(plan))
     _refuse_closed(cluster, plan)
@@ -88,7 +88,7 @@ def _connection_source(cluster: Cluster, load: Load) -> ConnectionSource:
 
 
 def _verdict(primary: Primary, load: Load, *, erase: bool) -> Verdict:
-    """Compare, then clear what is of no further use; what cannot be done is in the verdict."""
+    """Compare the ledger, and clean up if it matches; an error becomes the verdict's problem."""
     verdict = Verdict()
     try:
         verdict = compare(load.ledger.entries(), primary.rows(load.run))

@@ -1,4 +1,4 @@
-"""How the load's clients connect: through psycopg's pool, or anew for each request."""
+"""How the clients of a load connect: through psycopg's pool, per request, or once each."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from psycopg_pool import ConnectionPool, PoolTimeout
 
 from citadelle.lab.load.load_plan import LoadPlan
 
-# An answer is awaited a little longer than PgBouncer keeps a request waiting for a server
-# (query_wait_timeout, 60 s): beyond, nobody will answer.
+# A client waits for an answer a little longer than PgBouncer queues a request (query_wait_timeout,
+# 60 s). After that, none will come.
 ANSWER_SECONDS = 65.0
 # Once the run is over, requests in flight have this long; then they are in doubt.
 STOP_SECONDS = 10.0
 # How long a request waits for a connection before the application sees an error: psycopg_pool's
 # own default (`timeout`).
 PATIENCE_SECONDS = 30.0
-# psycopg_pool tries again after 1, 2, 4, 8... s, which would be measured instead of the cluster:
-# it gives up after RETRY_SECONDS, and each waiting request starts it again after twice that.
+# psycopg_pool retries after 1, 2, 4, 8... s, and that backoff would be measured instead of the
+# cluster. So it gives up after RETRY_SECONDS, and waiting requests restart it after twice that.
 RETRY_SECONDS = 0.1
 # A dead peer is noticed as PgBouncer notices one (config/pgbouncer/pgbouncer.ini.j2).
 DEAD_PEER = {
@@ -34,7 +34,7 @@ DEAD_PEER = {
     "keepalives_count": 3,
     "tcp_user_timeout": 10_000,
 }
-# Threads that connect in the background: a frozen host holds each for seconds.
+# The pool connects in this many threads, since a frozen host blocks each for seconds.
 CONNECTORS = 16
 NAME = "citadelle-stress"
 
@@ -43,19 +43,19 @@ Expired = Callable[[float], bool]
 
 
 class AnswerTimeout(psycopg.OperationalError):
-    """No answer in time: what was asked may have been done."""
+    """The server did not answer in time; the statement may have been executed."""
 
 
 class PatientConnection(psycopg.Connection[Any]):
-    """A connection that does not wait for an answer for ever (libpq has no such timeout)."""
+    """A connection with a client-side timeout on answers, which libpq does not offer."""
 
     @staticmethod
     def expired(since: float) -> bool:
-        """Tell whether to give up what has been awaited since this moment (monotonic)."""
+        """Return whether a statement sent at this monotonic time has timed out."""
         return time.monotonic() - since > ANSWER_SECONDS
 
     def wait(self, gen: PQGen[RV], interval: float = 0.1, timeout: float | None = None) -> RV:
-        """Drive one exchange, raise AnswerTimeout when it has expired."""
+        """Run one exchange with the server; raise AnswerTimeout when it times out."""
         return super().wait(self._bounded(gen), interval=interval, timeout=timeout)
 
     def _bounded(self, gen: PQGen[RV]) -> PQGen[RV]:
@@ -73,7 +73,7 @@ class PatientConnection(psycopg.Connection[Any]):
 
 
 def patient(expired: Expired) -> type[PatientConnection]:
-    """Return a class of connections with this rule of patience."""
+    """Return a connection class that times out when ``expired`` says so."""
     return type("Connection", (PatientConnection,), {"expired": staticmethod(expired)})
 
 
@@ -126,7 +126,7 @@ class Dedicated(PerRequest):
 
 
 class Pooled:
-    """psycopg's pool, one connection per client: broken ones are replaced in the background."""
+    """psycopg's pool, with one connection per client; it replaces broken ones by itself."""
 
     def __init__(
         self,
@@ -182,7 +182,7 @@ class Pooled:
 
 
 def usable(connection: Connection) -> bool:
-    """Tell whether nobody has closed an idle connection; costs no round trip."""
+    """Return whether an idle connection is still open, without a round trip."""
     try:
         while not connection.closed and select.select([connection], [], [], 0)[0]:
             connection.pgconn.consume_input()
@@ -192,7 +192,7 @@ def usable(connection: Connection) -> bool:
 
 
 class _Refusals(logging.Handler):
-    """The pool says only in its log why it could not connect."""
+    """Collects the pool's connection errors, which it reports only in its log."""
 
     def __init__(self, pool: str, refused: Callable[[Exception], None]) -> None:
         super().__init__(logging.WARNING)

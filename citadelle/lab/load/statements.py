@@ -1,9 +1,4 @@
-"""The three requests of a client: each one statement, its own transaction, prepared.
-
-The server's own address comes from its configuration: ``inet_server_addr()`` is the pod's
-loopback for everybody, because the gateway opens the last hop. The timeline is the first third
-of a WAL file's name (PostgreSQL manual, 28.3), right from the moment of the promotion.
-"""
+"""The statements on the ledger's table. Each is prepared, and is its own transaction."""
 
 from __future__ import annotations
 
@@ -20,21 +15,23 @@ CREATE TABLE IF NOT EXISTS citadelle_ledger (
     server inet, timeline int,
     PRIMARY KEY (run, client, sequence)
 )"""
+# inet_server_addr() is always the pod's loopback, because the gateway opens the last hop.
 SERVER = "replace(current_setting('listen_addresses'), '127.0.0.1,', '')::inet"
+# The first third of a WAL file's name (PostgreSQL manual, 28.3) is right from the promotion on.
 TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
 WRITE = f"""
 INSERT INTO citadelle_ledger (run, client, sequence, server, timeline)
 VALUES (%s, %s, %s, {SERVER}, {TIMELINE}) RETURNING server, timeline"""  # noqa: S608  # constants
 READ = "SELECT at FROM citadelle_ledger WHERE run = %s AND client = %s AND sequence = %s"
 
-# SQLSTATE classes after which a commit may have happened all the same: connection lost (PgBouncer
-# says 08P01 of a server that died), operator intervention, system error, internal error.
+# A commit may have happened despite these SQLSTATE classes: connection lost (PgBouncer reports a
+# dead server as 08P01), operator intervention, system error, internal error.
 DOUBTFUL = ("08", "57", "58", "XX")
 COMPLETION_UNKNOWN = "40003"
 
 
 def write(connection: Connection, run: UUID, client: int, sequence: int) -> tuple[int, int]:
-    """Write one row; return who acknowledged it: server's IPv4 address as a number, timeline."""
+    """Insert one row; return the server's IPv4 address, as a number, and its timeline."""
     row = connection.execute(WRITE, (run, client, sequence), prepare=True).fetchone()
     if row is None:
         raise psycopg.DataError("INSERT … RETURNING n'a rien rendu")
@@ -48,6 +45,6 @@ def read(connection: Connection, run: UUID, client: int, sequence: int) -> bool:
 
 
 def in_doubt(error: psycopg.Error) -> bool:
-    """Tell whether the statement may have been committed although it ended with this error."""
+    """Return whether a statement that failed with this error may have been committed."""
     state = error.sqlstate
     return state is None or state[:2] in DOUBTFUL or state == COMPLETION_UNKNOWN

@@ -1,4 +1,8 @@
-"""The ledger against the primary: what was lost, what nobody wrote, what nobody can know."""
+"""The ledger of the writes that clients sent, and its comparison with the primary's rows.
+
+Each client appends to its own file, on the operator's disk, in sequence order. The ledger is thus
+read in primary key order without a sort, and memory stays flat however long the run.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from dataclasses import dataclass, field
 
 from citadelle.lab.load.ledger import Entry, WriteOutcome
 
-# Enough to look at; all are counted.
+# Only this many keys are kept as examples; all are counted.
 EXAMPLES = 20
 
 Key = tuple[int, int]
@@ -26,10 +30,11 @@ class Writer:
 
 @dataclass(frozen=True)
 class Verdict:
-    """How many writes are where they should be; ``problem`` says why it is not known.
+    """The result of the comparison; ``problem`` says why it could not be made.
 
-    lost: acknowledged and missing. phantom: present and never sent, or present although the
-    application was told that it was refused. In doubt: sent without an answer, either is right.
+    A write is lost when it was acknowledged and is missing. It is a phantom when it is present but
+    was never sent, or was refused. It is in doubt when it got no answer; it may then be present or
+    not.
     """
 
     kept: int = 0
@@ -52,7 +57,7 @@ class Verdict:
 
     @property
     def clean(self) -> bool:
-        """Nothing lost, nothing invented, and this is known."""
+        """Whether the comparison was made, and found no lost write and no phantom."""
         return not (self.lost or self.phantom or self.problem)
 
 
@@ -78,7 +83,7 @@ class _Tally:
             self.count("phantom" if present else "refused", key)
 
     def count(self, verdict: str, key: Key) -> None:
-        """Count one row, and keep the first ones by name."""
+        """Count one row, and keep the keys of the first ones as examples."""
         self.counts[verdict] = self.counts.get(verdict, 0) + 1
         examples = self.examples.setdefault(verdict, [])
         if len(examples) < EXAMPLES:
@@ -104,7 +109,7 @@ class _Tally:
 
 
 def compare(sent: Iterable[Entry], present: Iterable[Key]) -> Verdict:
-    """Compare both, each in order of client then sequence; one row of each in memory."""
+    """Merge the ledger with the table's keys, both sorted by client and then by sequence."""
     tally = _Tally()
     rows = iter(present)
     row = next(rows, None)

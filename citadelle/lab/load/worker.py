@@ -14,15 +14,15 @@ from citadelle.lab.load.pace import Pace
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.session import Connection, ConnectionSource
 
-# Between two attempts to connect: doubled each time, from the first to the last.
+# The delay between two attempts to connect doubles, from the first value to the last.
 FIRST_BACKOFF_SECONDS = 0.05
 LAST_BACKOFF_SECONDS = 0.25
-# What an error is seen at.
+# The stages at which a client can meet an error.
 CONNECTING, ASKING = "connexion", "requête"
 
 
 class StaleRead(psycopg.DataError):
-    """A client does not find, where it wrote it, what was acknowledged to it."""
+    """A client cannot read back a write that was acknowledged to it."""
 
 
 @dataclass

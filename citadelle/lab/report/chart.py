@@ -21,7 +21,7 @@ BARS_AXIS = (0.5, 1, 2, 5, 10, 20, 30, 60, 120), 8
 
 @dataclass(frozen=True)
 class Tick:
-    """A graduation: where, and its label."""
+    """A tick of an axis: its position and its label."""
 
     at: float
     label: str
@@ -29,7 +29,7 @@ class Tick:
 
 @dataclass(frozen=True)
 class Line:
-    """A measure over time: its class (colour), its name, and its unbroken stretches (points)."""
+    """One series: its CSS class, its name, and the SVG points of each unbroken stretch."""
 
     css: str
     name: str
@@ -47,7 +47,7 @@ class Panel:
 
 @dataclass(frozen=True)
 class Timeline:
-    """The panels, and what they share: time, marks, the longest gap (x and width)."""
+    """The panels, and what they share: the time axis, the marks and the longest gap (x, width)."""
 
     panels: tuple[Panel, ...]
     time: tuple[Tick, ...]
@@ -57,7 +57,7 @@ class Timeline:
 
 @dataclass(frozen=True)
 class Column:
-    """Some seconds drawn as one: rates are means per second, latencies the worst (ms)."""
+    """Several seconds drawn as one, with their mean rates and their worst latencies (ms)."""
 
     at: float
     answered: float
@@ -156,7 +156,7 @@ def _rate(title: str, css: str, name: str, points: list[tuple[float, float]]) ->
 
 
 def _latency(columns: list[Column], x: Callable[[float], float]) -> Panel:
-    """Draw on a logarithmic scale, by whole decades: a stall is a thousand usual latencies."""
+    """Draw latencies on a logarithmic scale, since a stall is a thousand times the usual one."""
     seen = [v for c in columns for v in (c.p50, c.p99, c.maximum) if v]
     low = math.floor(math.log10(min(seen, default=1.0)))
     high = max(low + 1, math.ceil(math.log10(max(seen, default=10.0))))
@@ -178,7 +178,7 @@ def _latency(columns: list[Column], x: Callable[[float], float]) -> Panel:
 
 
 def _line(css: str, name: str, points: list[tuple[float, float | None]]) -> Line:
-    """Join the points; where there is none, the line is broken."""
+    """Join the points, and break the line where a value is missing."""
     stretches: list[list[str]] = [[]]
     for x, y in points:
         if y is None:

@@ -20,12 +20,12 @@ from citadelle.lab.wire.summary import Row
 from citadelle.lab.wire.verdict import Result
 
 STEM = "wire"
-# Alerts are part of a scenario with wrong passwords; the other kinds need no reader's attention.
+# TLS alerts are expected, as the scenario tries wrong passwords. These kinds are listed too.
 NOTEWORTHY = (Kind.UNFINISHED, Kind.REFUSED, Kind.UNANSWERED)
 
 
 def table(result: Result) -> Table:
-    """Return one line per flow of the table, and one for all that is in no flow."""
+    """Return one row per flow of the flow table, and one for the streams that match no flow."""
     numbers = ("Port", "Flux", "Octets")
     rows = []
     for row in result.rows:
@@ -58,7 +58,7 @@ def encryption(row: Row) -> str:
 
 @dataclass(frozen=True)
 class Pair:
-    """Two machines that talked, over one port."""
+    """The traffic from one node to one port of another."""
 
     network: str
     source: str
@@ -70,7 +70,7 @@ class Pair:
 
 
 def pairs(streams: Sequence[Judgement]) -> list[Pair]:
-    """Return who talked to whom, node by node."""
+    """Group the streams by network, source, target and port."""
 
     def key(v: Judgement) -> tuple[str, str, str, int]:
         return v.place.network, v.place.source.name, v.place.target.name, v.place.port

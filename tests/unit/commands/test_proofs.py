@@ -1,4 +1,4 @@
-"""Reports of another run: a command that does not go through leaves none behind."""
+"""A command that is refused must not leave the report of an earlier run behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The benchmark's arithmetic: what the tools said, medians, processor time."""
+"""Tests of the benchmark: parsing the tools' output, medians, and CPU time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every fault, in the order of the report; and those that fit in every verification."""
+"""Every fault in the order of the report, and the short set that every verification plays."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ FAULTS: tuple[Fault, ...] = (
     *pressure.FAULTS,
     *drills.FAULTS,
 )
-# One of each kind, all together in less than ten minutes; the zombie and the partition are the
-# dangerous ones, the others the frequent ones, and the last must change nothing. What the lost
-# quorum shows too is not there: a dead etcd member (it kills two), a primary without etcd (it has
-# to demote itself); nor a killed Patroni, which is succeeded as its pod is.
+# One fault of each kind, in less than ten minutes together. The frozen and the isolated pod are the
+# dangerous ones, the last must cause no failover, and the others are the frequent ones. The lost
+# quorum also covers a dead etcd member and a primary without etcd, which must demote itself. The
+# killed pod covers a killed Patroni, which fails over in the same way.
 SHORT = (
     "bascule-planifiee",
     "postgres-tue",

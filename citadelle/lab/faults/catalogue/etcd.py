@@ -1,4 +1,4 @@
-"""Faults of etcd: a member, its leader together with the primary, the quorum, a lost disk."""
+"""Faults of etcd: losing a member, its leader with the primary, the quorum, or a member's data."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from citadelle.lab.faults.fault import SUCCESSION_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.cluster import Cluster
 
-# Its own counter of etcd's, by its Prometheus name.
+# The name of etcd's Prometheus metric.
 LEARNER = "etcd_server_is_learner"
 # An election (2 s without heartbeat, config/etcd/etcd.yml.j2) and Patroni's next rounds.
 MEMBER_SECONDS = 10.0
 # etcd's own election comes first: once or twice its timeout (config/etcd/etcd.yml.j2).
 ELECTION_SECONDS = 4.0
-# Target: of both together.
+# The write gap target when the etcd leader and the primary die together.
 BOTH_GAP_SECONDS = 5.0
 # Beyond Patroni's retry_timeout, below PgBouncer's query_wait_timeout (60 s): clients wait.
 QUORUM_SECONDS = 20.0
@@ -45,18 +45,18 @@ def _wipe(context: FaultContext) -> None:
 def rejoin(context: FaultContext) -> None:
     """Bring back every member that was wiped; one that has data and a vote is only started."""
     for node in sorted(context.wiped):
-        # Not through the member itself: a learner answers, but not about members.
+        # Ask the other members, because a learner does not answer membership requests.
         others = [other for other in context.cluster.etcd if other not in context.wiped]
         if etcd_member.has_data(context.cluster, node):
             etcd_member.start_as(context.cluster, node, "new", context.cluster.etcd)
             containers.revive(context)
-            if not _learns(context.cluster, node):
+            if not _is_learner(context.cluster, node):
                 continue
         etcd_member.replace(context.cluster, node, etcd_member.root(context.cluster, others))
 
 
-def _learns(cluster: Cluster, node: str) -> bool:
-    """Tell whether an earlier return stopped before the member got its vote."""
+def _is_learner(cluster: Cluster, node: str) -> bool:
+    """Return whether the member is still a learner, because an earlier rejoin was interrupted."""
     client = Etcd(cluster, (node,))
 
     def silent() -> str | None:

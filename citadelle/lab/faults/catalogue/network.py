@@ -1,4 +1,4 @@
-"""Faults of the network: a pod alone, links cut on one side, a slow line."""
+"""Faults of the network: an isolated pod, partial or one-way partitions, and a slow link."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from citadelle.lab.faults.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, F
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
 SILENT_SECONDS = 20.0
-# Half of it: commits wait for as long as the primary believes in the silent standby.
+# This is half of `wal_sender_timeout`; commits wait until the primary drops the standby.
 GIVEN_UP_SECONDS = 5.0
 # Long enough for a few hundred commits over the slow line.
 SLOW_SECONDS = 15.0

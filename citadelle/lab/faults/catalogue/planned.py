@@ -1,4 +1,4 @@
-"""What is done on purpose, and must cost no pooled client an error."""
+"""Planned operations played as faults; pooled clients must see no error."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from citadelle.base.progress import Steps
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 
-# Targets: of the switchover, and of each machine of a roll.
+# The write gap target of a switchover, and of each node of a rolling restart.
 PLANNED_GAP_SECONDS = 3.0
 
 

@@ -13,7 +13,7 @@ from citadelle.lab.faults.fault import (
 )
 from citadelle.lab.faults.loads import IN_FLIGHT
 
-# Target: the lease, an election, a promotion.
+# The write gap target without fast failover: the lease, an election and a promotion.
 LEASE_GAP_SECONDS = 25.0
 # How long a stopped machine stays away: the standby serves, the replicas follow it.
 AWAY_SECONDS = 10.0
@@ -35,7 +35,7 @@ def _kill_unwatched(context: FaultContext) -> None:
 
 
 def _stop(context: FaultContext) -> None:
-    """PostgreSQL first: Patroni needs its gateway to hand over."""
+    """Stop PostgreSQL's container first, since Patroni needs its gateway to hand over."""
     for name in pod(context.primary):
         containers.stop(context, name)
 

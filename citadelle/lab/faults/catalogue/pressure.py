@@ -1,4 +1,4 @@
-"""What slows a primary down and must never cost it its place; for ten minutes: `--duration 600`."""
+"""Faults that slow the primary and must cause no failover; `--duration 600` makes them longer."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from citadelle.lab.faults import processes
 from citadelle.lab.faults.fault import Fault, FaultContext
 
 HOLD_SECONDS = 45.0
-# Busy loops for each of the machine's cores; they end by themselves should nobody end them.
+# The number of busy loops per core, and the time after which they end by themselves.
 LOOPS = 2
 LOOP_SECONDS = 3600
-# The primary is stopped for so long, so often: less than the patience of whoever succeeds it.
+# The primary is frozen this long and this often, which stays below the failover timeout.
 STOP_SECONDS = 1.5
 STOP_EVERY_SECONDS = 10.0
 # A few hundred megabytes of WAL each time, and a checkpoint while they are written.
@@ -52,7 +52,7 @@ def _write(context: FaultContext) -> None:
 
 
 def _repeat(context: FaultContext, seconds: float, action: Callable[[], object]) -> None:
-    """Do something again and again beside the load, until the fault is undone."""
+    """Repeat an action in the background until the fault is undone."""
     over = threading.Event()
 
     def work() -> None:

@@ -1,4 +1,4 @@
-"""Faults of PostgreSQL's and Patroni's processes, on the primary."""
+"""Faults of the primary: its processes or its whole pod are killed, frozen or stopped."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from citadelle.lab.faults.fault import (
 )
 from citadelle.lab.faults.loads import IN_FLIGHT
 
-# A container that ends and starts again, a Patroni that loads and takes a round, a PostgreSQL
-# that recovers: never less, and the same node may then take its own lock again.
+# Restarting the container, Patroni and PostgreSQL never takes less than this. The same node may
+# then take the leader lock again.
 RESTART_SECONDS = 1.0
 
 
@@ -80,7 +80,7 @@ FAULTS = (
         inject=_freeze_patroni,
         restore=containers.revive,
         expectation="Le réplica lui succède ; au réveil, l'ancien passe par pg_rewind.",
-        # It still commits: it is waited for as an overloaded one is.
+        # PostgreSQL still commits, so the failover agent waits as for an overloaded one.
         hold_seconds=2 * SUCCESSION_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,

@@ -1,4 +1,4 @@
-"""Faults of what stands between clients and PostgreSQL."""
+"""Faults of the proxies: HAProxy, PgBouncer and the primary's gateway."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ RELOAD_SECONDS = 65.0
 
 
 def _kill_balancer(context: FaultContext) -> None:
-    """Kill the first: where clients go by preference."""
+    """Kill the first HAProxy, which clients prefer."""
     containers.kill(context, context.cluster.haproxy[0])
 
 

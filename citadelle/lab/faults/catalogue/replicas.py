@@ -9,7 +9,7 @@ from citadelle.lab.faults import containers
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.machines import data_volumes
 
-# More segments than wal_keep_size (patroni.yml), nearly empty.
+# This writes more segments than wal_keep_size keeps (patroni.yml), all nearly empty.
 SEGMENTS = "SELECT pg_logical_emit_message(false, 'citadelle', ''), pg_switch_wal();" * 20
 DROP_SLOTS = """
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
@@ -51,6 +51,7 @@ def _kill_after_load(context: FaultContext) -> None:
     containers.kill(context, *containers.pod(context.primary))
 
 
+# Patroni alone would leave these replicas stuck for ever.
 FAULTS = (
     Fault(
         name="wal-recycle",

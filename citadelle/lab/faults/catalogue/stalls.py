@@ -1,4 +1,4 @@
-"""A primary whose Patroni looks well while nobody is served; a reader in a promotion's way."""
+"""Faults that stall the primary while Patroni looks healthy, or that block replay on a standby."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from citadelle.lab.faults.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Faul
 from citadelle.machines.data_volumes import PGDATA
 
 STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
-# While a lease on the next segments is held (fcntl(2)), opening one for writing blocks, with the
-# lock that every commit needs. The kernel ends it after 45 s (lease-break-time).
+# While a file lease is held on the next segments (fcntl(2)), PostgreSQL blocks when it opens one,
+# holding the lock that every commit needs. The kernel breaks it after 45 s (lease-break-time).
 LEASE = """
 import fcntl, os, signal, sys, time
 signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -57,14 +57,14 @@ def _freeze_gateway(context: FaultContext) -> None:
 
 
 def unblock(context: FaultContext) -> None:
-    """End the leases, and wake PostgreSQL."""
+    """Release the file leases, and resume PostgreSQL."""
     for container in map(context.container, sorted(context.touched)):
         processes.each(container, f"^{' '.join(LEASE_HOLDER)}", "kill", needed=False)
         processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
 
 
 def hold_replay(context: FaultContext) -> None:
-    """Have a reader of the synchronous standby keep a lock that replay waits for."""
+    """Have a query on the synchronous standby keep a lock that replay waits for."""
     topology = context.cluster.topology
 
     def until(sql: str, wanted: str) -> None:

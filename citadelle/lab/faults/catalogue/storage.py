@@ -1,4 +1,4 @@
-"""Faults of the disk: a replica's data lost, no room for the primary's WAL."""
+"""Faults of storage: a full WAL disk, and replicas whose data or WAL is lost or damaged."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from citadelle.model.topology.roles import UID, Role
 
 # Relative to the volume.
 DATA = PGDATA.rpartition("/")[2]
-# One byte less than a WAL segment (16 MiB, initdb's default): what is written into existing
-# files goes on, as on a full disk, but no segment can be finished or made any more.
+# This is one byte less than a WAL segment (16 MiB, initdb's default). As on a full disk, writes
+# into existing files go on, but no segment can be finished or created.
 FULL_BYTES = 16 * 1024 * 1024 - 1
 FULL_SECONDS = 10.0
 
@@ -33,7 +33,7 @@ def _fill(context: FaultContext) -> None:
 
 
 def free(context: FaultContext) -> None:
-    """Let PostgreSQL's processes write files of any size again, where they run."""
+    """Lift the file size limit of PostgreSQL's processes, on the nodes that are running."""
     for node in sorted(context.limited):
         if containers.state(context, node).running:
             processes.limit_files(context.container(node), None)

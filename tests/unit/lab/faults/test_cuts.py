@@ -1,4 +1,4 @@
-"""Cuts: what is dropped, what never is, and that nothing of it stays."""
+"""Network partitions drop the right packets, and leave nothing behind once healed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The drills as faults: what they touch, and what their outcome is judged by."""
+"""Tests of the containers that each DR drill affects, and of how its outcome is checked."""
 
 from __future__ import annotations
 

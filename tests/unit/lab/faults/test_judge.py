@@ -1,4 +1,4 @@
-"""Two primaries at once: what is one, and what only looks like it."""
+"""The detector reports a split brain, and not the cases that only resemble one."""
 
 from __future__ import annotations
 

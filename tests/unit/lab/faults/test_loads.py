@@ -1,4 +1,4 @@
-"""The load beside a fault: it must write, and leave poolers in time."""
+"""The loads that run during a fault must write, and must leave the poolers in time."""
 
 from __future__ import annotations
 

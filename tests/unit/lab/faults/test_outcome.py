@@ -1,4 +1,4 @@
-"""What a fault did, and what of it is a problem."""
+"""Tests of which outcomes of a fault count as problems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The soak's draw."""
+"""Tests of the order in which a soak draws its faults."""
 
 from itertools import islice
 

@@ -1,4 +1,4 @@
-"""The watcher: what counts as an answer, where it asks, that it stops."""
+"""Tests of the write probes: their targets, how they classify answers, and how they stop."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import watch
 from citadelle.lab.faults.judge import Answer, Sample
 from citadelle.lab.faults.watch import Place, Probe
+from citadelle.lab.load import session
 from citadelle.lab.load.session import AnswerTimeout
 from citadelle.model.cluster import Cluster
 from tests.laboratory import HAPROXY, PG
@@ -57,7 +58,7 @@ def probe(server: Server | psycopg.Error, monkeypatch: pytest.MonkeyPatch, **pla
                 raise server
             return server
 
-    monkeypatch.setattr(watch, "patient", lambda _expired: Connections)
+    monkeypatch.setattr(session, "patient", lambda _expired: Connections)
     return Probe(Place("haproxy1", {}, **place), {ADDRESS: "pg2"})
 
 

@@ -1,4 +1,4 @@
-"""What was sent against what is there: lost, phantom, in doubt."""
+"""Comparing the ledger with the table finds lost, phantom and in-doubt writes."""
 
 from __future__ import annotations
 

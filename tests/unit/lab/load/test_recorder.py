@@ -1,4 +1,4 @@
-"""Figures: percentiles within their bound, gaps that nothing hides, seconds without holes."""
+"""The recorder keeps percentiles within their error bound, and misses no gap and no second."""
 
 from __future__ import annotations
 

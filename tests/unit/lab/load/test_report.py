@@ -1,4 +1,4 @@
-"""The report: whole without a network, exact, and nobody's text is markup."""
+"""The stress report is exact, needs no network, and escapes the text that it shows."""
 
 from __future__ import annotations
 

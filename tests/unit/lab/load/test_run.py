@@ -1,4 +1,4 @@
-"""The command: what ends it, and with which code."""
+"""Tests of what ends a load, and of the exit code of `invoke stress`."""
 
 from __future__ import annotations
 
@@ -175,7 +175,7 @@ def test_fault_of_a_client_itself_is_not_hidden(tmp_path: Path) -> None:
         load.end()
 
 
-def test_closed_entrance_is_refused(tmp_path: Path) -> None:
+def test_closed_endpoint_is_refused(tmp_path: Path) -> None:
     """POOLING=strict: applications only enter by the poolers."""
     strict = factory.cluster(Home(tmp_path), POOLING="strict")
 

@@ -1,4 +1,4 @@
-"""How clients hold their connections: never for ever, and never a dead one knowingly."""
+"""Connections time out, and one that the server has closed is not reused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One client: what it was told is what it records."""
+"""A ledger client records each write, error and latency as the application sees it."""
 
 from __future__ import annotations
 

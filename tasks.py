@@ -89,4 +89,4 @@ GROUPS = {
 }
 for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
-aliases.add(namespace)
+aliases.add_aliases(namespace)

@@ -33,7 +33,9 @@ def _secrets() -> dict[str, str]:
         found = env_file.load(current_home().env_file).secrets()
     except CitadelleError:
         return {}
-    return {form: name for name, one in found.items() for form in passwords.written(one.reveal())}
+    return {
+        form: name for name, one in found.items() for form in passwords.escaped_forms(one.reveal())
+    }
 
 
 @pytest.hookimpl(hookwrapper=True)

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from citadelle.airgap.room import writing
+from citadelle.airgap.room import explain_write_errors
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.progress import Steps
@@ -37,7 +37,7 @@ WANTED = {
 # Debian 12 has no Compose v2, so that script unpacks Debian 13's, a single static binary. It is
 # kept out of the apt index, because Debian 12 cannot satisfy its declared dependencies.
 COMPOSE = ("trixie", "docker-compose")
-COMPOSE_PLACE = "bookworm/compose"
+COMPOSE_FOLDER = "bookworm/compose"
 _EMPTY = "rien"
 # Long enough to download 100 MB over a slow link.
 _SECONDS = 1800
@@ -67,11 +67,11 @@ class Package:
         """Return the file name used by mirrors, which has no epoch and needs no URL quoting."""
         return Path(self.field("Filename")).name
 
-    def is_at(self, path: Path) -> bool:
+    def matches_file(self, path: Path) -> bool:
         """Tell whether a file exists and has this package's SHA-256."""
         return path.is_file() and digest(path, "sha256") == self.field("SHA256")
 
-    def listed(self) -> str:
+    def index_stanza(self) -> str:
         """Return the stanza for a flat repository, whose index is next to the files."""
         return re.sub(r"^Filename: .+$", f"Filename: ./{self.file}", self.stanza, flags=re.M)
 
@@ -89,7 +89,7 @@ class Apt:
         Raises:
             CitadelleError: apt is missing, or the mirror is unreachable or has a bad signature.
         """
-        with writing(self.folder):
+        with explain_write_errors(self.folder):
             for name in ("lists/partial", "archives/partial", f"{_EMPTY}/partial"):
                 place = self.folder / name
                 place.mkdir(parents=True, exist_ok=True)
@@ -109,7 +109,7 @@ class Apt:
         files = [line.split()[1] for line in uris.splitlines() if line.startswith("'")]
         return self._describe(files)
 
-    def alone(self, name: str) -> Package:
+    def single_package(self, name: str) -> Package:
         """Return one package without its dependencies."""
         uri = self.run("apt-get", "download", "--print-uris", name)
         return self._describe([uri.split()[1]])[0]
@@ -131,13 +131,13 @@ class Apt:
             CitadelleError: the mirror is unreachable, or a file does not match the index.
         """
         archives = self.folder / "archives"
-        missing = [one for one in found if not one.is_at(archives / one.cached)]
+        missing = [one for one in found if not one.matches_file(archives / one.cached)]
         for one in missing:
             (archives / one.cached).unlink(missing_ok=True)
         if missing:
             self.run("apt-get", "--yes", *argv, cwd=archives)
         for one in found:
-            if not one.is_at(archives / one.cached):
+            if not one.matches_file(archives / one.cached):
                 raise CitadelleError(
                     f"{one.cached} : différent de ce que le dépôt signé annonce ; relancez, ou "
                     "changez de miroir (DEBIAN_MIRROR dans .env)."
@@ -203,16 +203,16 @@ def gather(folder: Path, settings: Settings, steps: Steps) -> None:
             apt.fetch(found, "install", "--download-only", *WANTED[suite])
             _prune_cache(apt, found)
             _copy_packages(apt, found, folder / suite)
-            index = "\n\n".join(one.listed() for one in found) + "\n"
-            with writing(folder):
+            index = "\n\n".join(one.index_stanza() for one in found) + "\n"
+            with explain_write_errors(folder):
                 (folder / suite / "Packages").write_text(index, encoding="utf-8")
     suite, name = COMPOSE
     with steps.step("Compose v2 de Debian 13 pour Debian 12"):
-        _copy_packages(states[suite], [states[suite].alone(name)], folder / COMPOSE_PLACE)
+        _copy_packages(states[suite], [states[suite].single_package(name)], folder / COMPOSE_FOLDER)
 
 
 def _copy_packages(apt: Apt, found: Sequence[Package], target: Path) -> None:
-    with writing(target):
+    with explain_write_errors(target):
         target.mkdir(parents=True)
         for one in found:
             shutil.copyfile(apt.folder / "archives" / one.cached, target / one.file)

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from citadelle.airgap.repositories import Depots, Repository
+from citadelle.airgap.repositories import Repository, RepositorySet
 from citadelle.airgap.target import Target
-from citadelle.airgap.wanted import Wanted
+from citadelle.airgap.wanted import PackageSpec
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
@@ -32,7 +32,11 @@ _SECONDS = 6 * 3600
 
 
 def run(
-    image: str, target: Target, depots: Depots, packages: Sequence[Wanted], folder: Path | None
+    image: str,
+    target: Target,
+    depots: RepositorySet,
+    packages: Sequence[PackageSpec],
+    folder: Path | None,
 ) -> dict[str, Any]:
     """Run docker/dnf/fetch.py and return its answer; download the packages if given a folder.
 
@@ -57,7 +61,7 @@ def run(
             *("python3", "/usr/local/lib/citadelle/fetch.py"),
             stdin=json.dumps(request).encode(),
             seconds=_SECONDS,
-            aloud=True,
+            show_stderr=True,
         )
     answer: dict[str, Any] = json.loads(output)
     if "error" in answer:
@@ -65,7 +69,7 @@ def run(
     return answer
 
 
-def _container(image: str, depots: Depots, folder: Path | None) -> Confined:
+def _container(image: str, depots: RepositorySet, folder: Path | None) -> Confined:
     return Confined(
         image,
         network="host",  # a mirror or a proxy may listen on the loopback interface only
@@ -94,7 +98,7 @@ def _login(repository: Repository) -> tuple[str, str] | None:
     return (found[0], found[2]) if found else None
 
 
-def _local_paths(depots: Depots) -> Iterator[Path]:
+def _local_paths(depots: RepositorySet) -> Iterator[Path]:
     """Yield the local paths of the file:// URLs, each once."""
     urls = [one.url for one in depots.repositories] + [one.source for one in depots.signers()]
     for url in dict.fromkeys(urls):

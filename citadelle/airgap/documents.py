@@ -12,7 +12,7 @@ from citadelle.airgap.target import Target
 from citadelle.base.errors import CitadelleError
 
 
-class Node:
+class YamlMapping:
     """A mapping in a YAML file, with its location for error messages."""
 
     def __init__(self, where: str, value: object, known: tuple[str, ...] | None = None) -> None:
@@ -24,9 +24,9 @@ class Node:
             if key not in (known or ()):
                 raise CitadelleError(f"{where} : clé inconnue « {key} »{_hint(key, known or ())}.")
 
-    def node(self, key: str, known: tuple[str, ...] | None = None) -> Node:
+    def node(self, key: str, known: tuple[str, ...] | None = None) -> YamlMapping:
         """Return a nested mapping, which is empty when the key is absent."""
-        return Node(f"{self.where}, {key}", self.items.get(key, {}), known)
+        return YamlMapping(f"{self.where}, {key}", self.items.get(key, {}), known)
 
     def text(self, key: str, default: str | None = None) -> str:
         """Return a scalar value as a string.
@@ -68,7 +68,7 @@ class Node:
         )
 
 
-def read(path: Path, known: tuple[str, ...]) -> Node:
+def read_yaml(path: Path, known: tuple[str, ...]) -> YamlMapping:
     """Parse a YAML file whose top-level keys must be among ``known``.
 
     Raises:
@@ -82,10 +82,10 @@ def read(path: Path, known: tuple[str, ...]) -> Node:
         ) from None
     except yaml.YAMLError as error:
         raise CitadelleError(f"{path} : YAML incorrect, à corriger : {error}") from None
-    return Node(path.name, value, known)
+    return YamlMapping(path.name, value, known)
 
 
-def fill(template: str, values: dict[str, str], where: str) -> str:
+def expand_variables(template: str, values: dict[str, str], where: str) -> str:
     """Replace each ``{name}`` in a template with its value.
 
     Raises:

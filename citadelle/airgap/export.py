@@ -48,7 +48,7 @@ class Bundle:
     seconds: Mapping[str, float] = field(default_factory=dict)
 
 
-def requested(cluster: Cluster, to: str, only: str, tar: bool, key: str) -> Request:
+def parse_request(cluster: Cluster, to: str, only: str, tar: bool, key: str) -> Request:
     """Build a request from the command's options; an empty option takes its default.
 
     Raises:
@@ -72,7 +72,7 @@ def run(request: Request, steps: Steps) -> Bundle:
     Raises:
         CitadelleError: a step failed; only ``.partial`` files are left behind.
     """
-    parts.require(request.parts)
+    parts.check_selection(request.parts)
     origin = _origin()
     source.tools()
     signer = _signer(request)
@@ -83,17 +83,17 @@ def run(request: Request, steps: Steps) -> Bundle:
         *((p, PARTS[p]) for p in request.parts),
     ):
         start = time.monotonic()
-        with room.told(build.folder / part):
+        with room.explain_disk_full(build.folder / part):
             make(build)
         seconds[part] = time.monotonic() - start
     _scan_for_secrets(request, build, signer)
-    with steps.step("Manifeste et signature"), room.told(build.folder):
+    with steps.step("Manifeste et signature"), room.explain_disk_full(build.folder):
         sizes = manifest.write(build.folder, origin, signer, request.parts)
         _set_modes(build.folder)
-    with steps.step("Mise en place"), room.told(build.folder):
+    with steps.step("Mise en place"), room.explain_disk_full(build.folder):
         _publish(build.folder, request, origin)
     if "images" in request.parts:
-        kept_images.remember(request.cluster, request.folder / origin.name)
+        kept_images.record_export(request.cluster, request.folder / origin.name)
     return Bundle(request.folder / origin.name, signer, sizes, origin, seconds)
 
 
@@ -107,7 +107,7 @@ def _origin() -> Origin:
 def _signer(request: Request) -> Signer:
     if request.key is not None:
         return minisign.load(request.key)
-    signer, created = minisign.own()
+    signer, created = minisign.load_or_create()
     if created:
         console.print(
             f"Clé de signature créée : {minisign.KEY} (0600). Sauvegardez-la : une autre clé "
@@ -126,16 +126,16 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> BundleBuild:
     folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"
     build = BundleBuild(request.cluster.topology, base, platform.machine(), folder, steps)
     # Delete the leftovers of an interrupted export first, or they would count as used space.
-    with room.told(folder):
+    with room.explain_disk_full(folder):
         shutil.rmtree(folder, ignore_errors=True)
-        room.require(parts.needs(build, request.parts, tar=request.tar))
+        room.require(parts.space_needed(build, request.parts, tar=request.tar))
         folder.mkdir(parents=True)
     return build
 
 
 def _scan_for_secrets(request: Request, build: BundleBuild, signer: Signer) -> None:
     with build.steps.step("Recherche de secrets"):
-        found = leaks.require_none(build.folder, leaks.needles(request.cluster, signer))
+        found = leaks.require_none(build.folder, leaks.secret_patterns(request.cluster, signer))
     console.print(f"    {found.places} fichiers, {found.size / 1e6:.0f} Mo lus : aucun secret")
 
 

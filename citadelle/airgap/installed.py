@@ -19,7 +19,7 @@ from citadelle.base.workspace import PACKAGE, ROOT
 REINSTALL = "réinstallez le paquet (pip install --force-reinstall), puis relancez"
 
 
-def archive() -> bytes:
+def installed_archive() -> bytes:
     """Return a reproducible tar file of the installed package, in the layout of a checkout.
 
     Raises:

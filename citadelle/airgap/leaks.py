@@ -16,7 +16,7 @@ from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 
 # Compressed third-party packages are not scanned: each matches its publisher's digest.
-OTHERS = (".whl", ".deb", ".rpm")
+THIRD_PARTY_SUFFIXES = (".whl", ".deb", ".rpm")
 # A PEM header followed by key data. Programs that write PEM files contain the header alone.
 _PEM_KEY = re.compile(rb"-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----[\r\n]+[A-Za-z0-9+/=]{32}")
 _OVERLAP = 128  # bytes kept between two chunks; longer than a match of _PEM_KEY
@@ -25,7 +25,7 @@ _OVERLAP = 128  # bytes kept between two chunks; longer than a match of _PEM_KEY
 _WELL_KNOWN_KEYS = ("images/images.tar:layers/*.tar:usr/lib/*/libgnutls.so.*",)
 
 
-def needles(cluster: Cluster, signer: Signer) -> dict[bytes, str]:
+def secret_patterns(cluster: Cluster, signer: Signer) -> dict[bytes, str]:
     """Return every encoding of the ``.env`` secrets, the private keys and the signing key."""
     secret = signer.secret
     # The raw bytes are left out: grep would end the pattern at any newline among them.
@@ -56,7 +56,7 @@ def require_none(folder: Path, patterns: Mapping[bytes, str]) -> secret_scan.Res
 
 def _all_files(folder: Path) -> Iterator[Haystack]:
     for path in sorted(folder.rglob("*")):
-        if path.is_file() and path.suffix not in OTHERS:
+        if path.is_file() and path.suffix not in THIRD_PARTY_SUFFIXES:
             with path.open("rb") as file:
                 yield from _expand(path.relative_to(folder).as_posix(), file)
 
@@ -64,7 +64,7 @@ def _all_files(folder: Path) -> Iterator[Haystack]:
 def _expand(name: str, file: IO[bytes]) -> Iterator[Haystack]:
     """Yield a file, or each member of a tar file recursively, including image layers."""
     if not name.endswith(".tar"):
-        yield name, secret_scan.plain(file)
+        yield name, secret_scan.decompress(file)
         return
     with tarfile.open(fileobj=file, mode="r|*") as archive:
         for member in archive:
@@ -76,10 +76,10 @@ def _expand(name: str, file: IO[bytes]) -> Iterator[Haystack]:
 def _flag_private_keys(places: Iterable[Haystack], found: list[str]) -> Iterator[Haystack]:
     for place, content in places:
         known = any(fnmatch(place, pattern) for pattern in _WELL_KNOWN_KEYS)
-        yield place, content if known else _watched(place, content, found)
+        yield place, content if known else _scan_for_key(place, content, found)
 
 
-def _watched(place: str, content: Iterable[bytes], found: list[str]) -> Iterator[bytes]:
+def _scan_for_key(place: str, content: Iterable[bytes], found: list[str]) -> Iterator[bytes]:
     """Yield the chunks unchanged; record the file once if a private key is in or across them."""
     before = b""
     for block in content:

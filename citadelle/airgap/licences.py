@@ -23,9 +23,9 @@ _LICENCE_NAME = re.compile(r"^License:[ \t]+(\S.*)$", re.MULTILINE)
 _DOCS = "/usr/share/doc"
 
 
-def of_wheel(wheel: Path) -> dict[str, bytes]:
+def wheel_licence_texts(wheel: Path) -> dict[str, bytes]:
     """Return the licence texts of a wheel, keyed by ``<project>/<file>``."""
-    project = lock.identity(wheel)[0]
+    project = lock.name_and_version(wheel)[0]
     with zipfile.ZipFile(wheel) as archive:
         found = ((name, _LICENCE_FILE.search(name)) for name in archive.namelist())
         return {
@@ -35,14 +35,14 @@ def of_wheel(wheel: Path) -> dict[str, bytes]:
         }
 
 
-def metadata(wheel: Path) -> Message:
+def wheel_metadata(wheel: Path) -> Message:
     """Return the headers of a wheel's METADATA file."""
     with zipfile.ZipFile(wheel) as archive:
         name = next(n for n in archive.namelist() if n.endswith(".dist-info/METADATA"))
         return Parser().parsestr(archive.read(name).decode("utf-8", "replace"), headersonly=True)
 
 
-def names_of_wheel(headers: Message) -> list[str]:
+def wheel_licence_names(headers: Message) -> list[str]:
     """Return a wheel's licences from its SPDX expression, classifiers or License field."""
     if expression := headers.get("License-Expression"):
         return [expression]
@@ -51,12 +51,12 @@ def names_of_wheel(headers: Message) -> list[str]:
     return found or str(headers.get("License", "")).strip().splitlines()[:1]
 
 
-def names_of_copyright(text: str) -> list[str]:
+def debian_licence_names(text: str) -> list[str]:
     """Return the distinct short licence names of a Debian copyright file, in order."""
     return list(dict.fromkeys(one.strip() for one in _LICENCE_NAME.findall(text)))
 
 
-def of_image(argv: Iterable[str]) -> dict[str, bytes]:
+def image_licence_texts(argv: Iterable[str]) -> dict[str, bytes]:
     """Return the copyright file of each Debian package in an image.
 
     ``argv`` runs a shell script in the image. Links are followed, because packages built from one
@@ -73,7 +73,7 @@ def _copyright(tar: tarfile.TarFile, member: tarfile.TarInfo) -> Iterator[tuple[
         yield PurePosixPath(member.name).parent.name, content.read()
 
 
-def write(folder: Path, texts: Mapping[str, bytes]) -> None:
+def write_licences(folder: Path, texts: Mapping[str, bytes]) -> None:
     """Write licence texts under a folder, each at its relative path."""
     for relative, text in sorted(texts.items()):
         target = folder / relative

@@ -15,7 +15,7 @@ from citadelle.base.files import digest
 
 
 @dataclass(frozen=True, order=True)
-class Pinned:
+class PinnedRequirement:
     """A pinned requirement, with the SHA-256 of each file that satisfies it."""
 
     name: str
@@ -24,7 +24,7 @@ class Pinned:
 
     def is_wheel(self, path: Path) -> bool:
         """Tell whether a wheel matches this requirement by name, version and digest."""
-        name, version = identity(path)
+        name, version = name_and_version(path)
         return (name, version) == (self.name, self.version) and (
             digest(path, "sha256") in self.hashes
         )
@@ -34,13 +34,13 @@ class Pinned:
         return "".join([f"{self.name}=={self.version}", *(f" --hash=sha256:{h}" for h in hashes)])
 
 
-def identity(wheel: Path) -> tuple[str, str]:
+def name_and_version(wheel: Path) -> tuple[str, str]:
     """Return the canonical project name and the version from a wheel's file name."""
     name, version, _, _ = parse_wheel_filename(wheel.name)
     return str(name), str(version)
 
 
-def read(path: Path, python: str, machine: str) -> list[Pinned]:
+def read(path: Path, python: str, machine: str) -> list[PinnedRequirement]:
     """Return the requirements for CPython ``python`` (such as ``3.12``) on Linux and ``machine``.
 
     Markers are evaluated here because pip evaluates them for the interpreter that runs it,
@@ -81,10 +81,10 @@ def _applies(line: str, environment: dict[str, str]) -> bool:
     return marker is None or marker.evaluate(environment)
 
 
-def _pinned(line: str) -> Pinned:
+def _pinned(line: str) -> PinnedRequirement:
     requirement = _requirement(line)
     (version,) = requirement.specifier
     hashes = re.findall(r"--hash=sha256:([0-9a-f]{64})", line)
     if version.operator != "==" or not hashes:
         raise ValueError(line[:60])
-    return Pinned(canonicalize_name(requirement.name), version.version, tuple(hashes))
+    return PinnedRequirement(canonicalize_name(requirement.name), version.version, tuple(hashes))

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from citadelle.airgap.room import writing
+from citadelle.airgap.room import explain_write_errors
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE, Home
@@ -93,7 +93,7 @@ def load(path: Path) -> Signer:
     return Signer(key)
 
 
-def own(path: Path = KEY) -> tuple[Signer, bool]:
+def load_or_create(path: Path = KEY) -> tuple[Signer, bool]:
     """Return the operator's key, creating it on first use, and whether it was just created.
 
     Raises:
@@ -104,7 +104,7 @@ def own(path: Path = KEY) -> tuple[Signer, bool]:
     pem = Ed25519PrivateKey.generate().private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
     )
-    with writing(path):
+    with explain_write_errors(path):
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         files.replace(path, pem, 0o600)
         signer = load(path)

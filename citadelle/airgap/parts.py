@@ -36,7 +36,7 @@ class BundleBuild:
 
     def images(self) -> Mapping[str, str]:
         """Return the local name of each image, by build stage."""
-        return imagefiles.sources(self.topology, self.base)
+        return imagefiles.local_image_names(self.topology, self.base)
 
 
 def write_tools(build: BundleBuild) -> None:
@@ -66,7 +66,7 @@ def write_wheels(build: BundleBuild) -> None:
 def write_images(build: BundleBuild) -> None:
     """Write the images' archive."""
     with build.steps.step("Images"):
-        imagefiles.save(build.topology, build.base, build.folder / "images")
+        imagefiles.save_images(build.topology, build.base, build.folder / "images")
 
 
 def write_debs(build: BundleBuild) -> None:
@@ -90,19 +90,21 @@ def copy_rpms(build: BundleBuild) -> None:
 def write_sboms(build: BundleBuild) -> None:
     """Write the SBOMs and licences of the wheels and images that the bundle holds."""
     packed = sorted(build.folder.glob("wheels/**/*.whl"))
-    listing = build.folder / "images" / imagefiles.LISTING
+    listing = build.folder / "images" / imagefiles.IMAGES_LISTING
     texts = {"LICENSE": (ROOT / "LICENSE").read_bytes()}
     with build.steps.step("SBOM et licences"):
         if packed:
             _write_cyclonedx(build, "wheels", sbom.of_wheels(packed))
-            texts |= {f"python/{k}": v for w in packed for k, v in licences.of_wheel(w).items()}
+            texts |= {
+                f"python/{k}": v for w in packed for k, v in licences.wheel_licence_texts(w).items()
+            }
         if listing.is_file():
             found = list(_inspect_images(build, json.loads(listing.read_text(encoding="utf-8"))))
             _write_cyclonedx(build, "images", _components(found))
             _warn_unlicensed(set().union(*(one.unlicensed() for _, one in found)))
             debian_texts = chain.from_iterable(one.texts.items() for _, one in found)
             texts |= {f"debian/{name}.txt": text for name, text in debian_texts}
-        licences.write(build.folder / "licences", texts)
+        licences.write_licences(build.folder / "licences", texts)
 
 
 def _inspect_images(
@@ -110,7 +112,7 @@ def _inspect_images(
 ) -> Iterator[tuple[str, sbom.Image]]:
     for stage, image in build.images().items():
         row = listing[stage]
-        yield stage, sbom.look(image, row["name"], row["id"])
+        yield stage, sbom.inspect_image(image, row["name"], row["id"])
 
 
 def _warn_unlicensed(packages: set[str]) -> None:
@@ -134,7 +136,7 @@ def _write_cyclonedx(
 ) -> None:
     target = build.folder / "sbom" / f"{what}.cdx.json"
     target.parent.mkdir(exist_ok=True)
-    text = sbom.document(components, f"citadelle-{what}", source.version(), source.dated())
+    text = sbom.document(components, f"citadelle-{what}", source.version(), source.commit_date())
     target.write_text(text, encoding="utf-8")
 
 
@@ -150,7 +152,7 @@ PARTS: Mapping[str, Callable[[BundleBuild], None]] = {
 }
 
 
-def require(wanted: Collection[str]) -> None:
+def check_selection(wanted: Collection[str]) -> None:
     """Refuse a selection that has an SBOM but nothing for it to describe.
 
     Raises:
@@ -163,15 +165,17 @@ def require(wanted: Collection[str]) -> None:
         )
 
 
-def needs(build: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
+def space_needed(build: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
     """Return the bytes that an export will write to the bundle's folder and to each cache."""
     sizes = {"repository": _SOURCES, "wheels": _WHEELS, "debian": _DEBIAN, "sbom": _SBOM}
-    sizes |= {"manual": _MANUAL, "rpms": room.taken(RPMS)}
+    sizes |= {"manual": _MANUAL, "rpms": room.used_bytes(RPMS)}
     if "images" in wanted:
-        sizes["images"] = imagefiles.size(build.topology, build.base)
+        sizes["images"] = imagefiles.images_size(build.topology, build.base)
     total = sum(sizes[part] for part in wanted)
     # Add the larger of the temporary output of `docker save` and the bundle's own tar file.
     total += max(total if tar else 0, sizes.get("images", 0))
     caches = {"wheels": wheels.CACHE, "debian": debs.CACHE}
-    missing = {caches[p]: max(0, sizes[p] - room.taken(caches[p])) for p in caches if p in wanted}
+    missing = {
+        caches[p]: max(0, sizes[p] - room.used_bytes(caches[p])) for p in caches if p in wanted
+    }
     return {build.folder: total, **missing}

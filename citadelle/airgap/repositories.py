@@ -12,12 +12,12 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from citadelle.airgap import documents
-from citadelle.airgap.documents import Node
+from citadelle.airgap.documents import YamlMapping
 from citadelle.airgap.target import Target
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 
-FILE = ROOT / "config" / "airgap" / "depots.yml"
+REPOSITORIES_FILE = ROOT / "config" / "airgap" / "depots.yml"
 # dnf's default repository priority; the lowest number wins.
 PRIORITY = 99
 _TOP_KEYS = ("distribution", "variables", "modules_desactives", "cles", "depots")
@@ -50,7 +50,7 @@ class Repository:
 
 
 @dataclass(frozen=True)
-class Depots:
+class RepositorySet:
     """The repositories of a target, and the dnf modules to disable."""
 
     repositories: tuple[Repository, ...]
@@ -62,13 +62,13 @@ class Depots:
         return tuple(named.values())
 
 
-def load(path: Path, target: Target) -> Depots:
+def load_repositories(path: Path, target: Target) -> RepositorySet:
     """Return the repositories that depots.yml defines for a target.
 
     Raises:
         CitadelleError: the file is invalid, a URL is unsafe, or no repository matches the target.
     """
-    top = documents.read(path, _TOP_KEYS)
+    top = documents.read_yaml(path, _TOP_KEYS)
     values = _variables(top.node("variables"), target)
     distribution = top.text("distribution", "")
     keys = top.node("cles")
@@ -81,10 +81,10 @@ def load(path: Path, target: Target) -> Depots:
         raise CitadelleError(
             f"{path.name} : aucun dépôt pour {target.name} et la distribution « {distribution} »."
         )
-    return Depots(tuple(found), top.texts("modules_desactives"))
+    return RepositorySet(tuple(found), top.texts("modules_desactives"))
 
 
-def _variables(node: Node, target: Target) -> dict[str, str]:
+def _variables(node: YamlMapping, target: Target) -> dict[str, str]:
     """Return the values of the ``{name}`` variables; a value may depend on the EL release."""
     values = target.values()
     for name, value in node.items.items():
@@ -94,26 +94,26 @@ def _variables(node: Node, target: Target) -> dict[str, str]:
 
 
 def _repository(
-    name: str, node: Node, keys: Node, values: dict[str, str], folder: Path
+    name: str, node: YamlMapping, keys: YamlMapping, values: dict[str, str], folder: Path
 ) -> Repository:
-    url = documents.fill(node.text("url"), values, node.where).rstrip("/") + "/"
+    url = documents.expand_variables(node.text("url"), values, node.where).rstrip("/") + "/"
     gpgcheck = node.flag("gpgcheck", True)
     repo_gpgcheck = node.flag("repo_gpgcheck", False)
     _refuse_unsafe(node.where, url, gpgcheck)
     key = None
     if gpgcheck or repo_gpgcheck:
-        named = documents.fill(node.text("cle"), values, node.where)
+        named = documents.expand_variables(node.text("cle"), values, node.where)
         key = _key(named, keys, values, folder)
     priority = node.number("priorite", PRIORITY)
     return Repository(name, url, key, priority, gpgcheck, repo_gpgcheck, node.texts("exclure"))
 
 
-def _key(name: str, keys: Node, values: dict[str, str], folder: Path) -> Key:
+def _key(name: str, keys: YamlMapping, values: dict[str, str], folder: Path) -> Key:
     """Return a signing key; a source that is not a URL is a path relative to depots.yml."""
     if name not in keys.items:
         raise CitadelleError(f"{keys.where} : clé « {name} » absente ; ajoutez-la.")
     node = keys.node(name, ("source", "empreintes"))
-    source = documents.fill(node.text("source"), values, node.where)
+    source = documents.expand_variables(node.text("source"), values, node.where)
     if "://" in source:
         _refuse_unsafe(node.where, source, gpgcheck=True)
     else:

@@ -41,7 +41,7 @@ def require(needs: Mapping[Path, int]) -> None:
 
 
 @contextmanager
-def writing(target: Path) -> Iterator[None]:
+def explain_write_errors(target: Path) -> Iterator[None]:
     """Turn an OSError, such as a full disk or a denied permission, into a French message."""
     try:
         yield
@@ -55,10 +55,10 @@ def writing(target: Path) -> Iterator[None]:
 
 
 @contextmanager
-def told(target: Path) -> Iterator[None]:
+def explain_disk_full(target: Path) -> Iterator[None]:
     """Explain write errors, and also a full disk that a subprocess reported."""
     try:
-        with writing(target):
+        with explain_write_errors(target):
             yield
     except CitadelleError as error:
         if not _FULL.search(str(error)):
@@ -69,6 +69,6 @@ def told(target: Path) -> Iterator[None]:
         ) from None
 
 
-def taken(folder: Path) -> int:
+def used_bytes(folder: Path) -> int:
     """Return the total size in bytes of the files under a folder, or 0 if it does not exist."""
     return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())

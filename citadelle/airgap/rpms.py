@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from citadelle.airgap import dnf, repositories, room, wanted
-from citadelle.airgap.repositories import Depots, Repository
+from citadelle.airgap.repositories import Repository, RepositorySet
 from citadelle.airgap.target import Target
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import console, table
@@ -24,8 +24,8 @@ class Request:
     """The target platform, the two configuration files and the output folder."""
 
     target: Target
-    depots: Path = repositories.FILE
-    packages: Path = wanted.FILE
+    depots: Path = repositories.REPOSITORIES_FILE
+    packages: Path = wanted.PACKAGES_FILE
     folder: Path = FOLDER
 
     @property
@@ -52,7 +52,7 @@ class Resolution:
     absent: list[str]
 
 
-def requested(el: str, arch: str, pg: str, depots: str = "", to: str = "") -> Request:
+def parse_request(el: str, arch: str, pg: str, depots: str = "", to: str = "") -> Request:
     """Build a request from the command's options; an empty path takes its default.
 
     Raises:
@@ -60,7 +60,7 @@ def requested(el: str, arch: str, pg: str, depots: str = "", to: str = "") -> Re
     """
     return Request(
         Target(el, arch, pg),
-        depots=Path(depots).expanduser().resolve() if depots else repositories.FILE,
+        depots=Path(depots).expanduser().resolve() if depots else repositories.REPOSITORIES_FILE,
         folder=Path(to).expanduser().resolve() if to else FOLDER,
     )
 
@@ -71,10 +71,10 @@ def run(request: Request, image: str, *, fetch: bool) -> Resolution:
     Raises:
         CitadelleError: the configuration is invalid, dnf fails, or a file cannot be written.
     """
-    depots = repositories.load(request.depots, request.target)
-    needs = wanted.load(request.packages, request.target)
+    depots = repositories.load_repositories(request.depots, request.target)
+    needs = wanted.load_packages(request.packages, request.target)
     _warn_clear_text(depots)
-    with room.told(request.repository):
+    with room.explain_disk_full(request.repository):
         if fetch:
             request.repository.mkdir(parents=True, exist_ok=True)
         folder = request.repository if fetch else None
@@ -87,7 +87,7 @@ def run(request: Request, image: str, *, fetch: bool) -> Resolution:
     return found
 
 
-def _warn_clear_text(depots: Depots) -> None:
+def _warn_clear_text(depots: RepositorySet) -> None:
     for one in depots.repositories:
         if one.url.startswith("http:"):
             console.print(
@@ -96,7 +96,7 @@ def _warn_clear_text(depots: Depots) -> None:
             )
 
 
-def _write_lists(request: Request, depots: Depots, found: Resolution) -> None:
+def _write_lists(request: Request, depots: RepositorySet, found: Resolution) -> None:
     keys = {one.name: _trusted_fingerprints(one) for one in depots.repositories}
     content = {
         "el": request.target.el,
@@ -117,7 +117,7 @@ def _trusted_fingerprints(repository: Repository) -> list[str]:
     return list(key.fingerprints) if key is not None else []
 
 
-def _repo_file(target: Target, depots: Depots, found: Resolution, name: str) -> str:
+def _repo_file(target: Target, depots: RepositorySet, found: Resolution, name: str) -> str:
     """Return the .repo file, with a placeholder for the folder's path on the target host."""
     used = {one["repository"] for one in found.packages}
     unsigned = [one.name for one in depots.repositories if one.name in used and not one.gpgcheck]

@@ -80,12 +80,12 @@ def of_wheels(paths: Iterable[Path]) -> list[Component]:
     """Describe wheels; builds of one version for several Pythons form a single component."""
     by_version: dict[tuple[str, str], list[Path]] = {}
     for path in sorted(paths):
-        by_version.setdefault(lock.identity(path), []).append(path)
+        by_version.setdefault(lock.name_and_version(path), []).append(path)
     return [_wheel(*identity, wheels) for identity, wheels in sorted(by_version.items())]
 
 
 def _wheel(name: str, version: str, wheels: Sequence[Path]) -> Component:
-    declared = licences.names_of_wheel(licences.metadata(wheels[0]))
+    declared = licences.wheel_licence_names(licences.wheel_metadata(wheels[0]))
     sums = {digest(wheel, "sha256") for wheel in wheels}
     reference = f"pkg:pypi/{name}@{quote(version)}"
     return Component(reference, "library", name, version, tuple(declared), tuple(sorted(sums)))
@@ -113,14 +113,14 @@ class Image:
         return Component(self.name, "container", name, tag, (), digests, needs)
 
 
-def look(image: str, name: str, identifier: str) -> Image:
+def inspect_image(image: str, name: str, identifier: str) -> Image:
     """List an image's packages and copyright files, in a container without a network.
 
     ``image`` is its local name, and ``name`` its name in the bundle.
     """
     inside = Confined(image, user=65534)
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
-    texts = licences.of_image(inside.command("sh", "-c"))
+    texts = licences.image_licence_texts(inside.command("sh", "-c"))
     # Patroni's wheels are described from their own metadata, which includes their licences.
     found = [package for package in packages.installed(image) if package.kind == "deb"]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)
@@ -141,5 +141,5 @@ def _package(package: Package, system: Component, texts: Mapping[str, bytes]) ->
         # Trivy does not read the source package from the URL (see its pkg/sbom/io/decode.go).
         properties = dict(zip(_TRIVY_SOURCE_PROPERTIES, source, strict=True))
     reference = f"pkg:deb/{system.name}/{quote(name, safe='')}@{quote(version, safe='')}?{where}"
-    declared = licences.names_of_copyright(texts.get(name, b"").decode("utf-8", "replace"))
+    declared = licences.debian_licence_names(texts.get(name, b"").decode("utf-8", "replace"))
     return Component(reference, "library", name, version, tuple(declared), properties=properties)

@@ -30,7 +30,10 @@ def commit() -> str:
         CitadelleError: this is not a git repository, or it has uncommitted changes.
     """
     if INSTALLED:
-        digest, built = hashlib.sha256(installed.archive()).hexdigest(), release.current().commit
+        digest, built = (
+            hashlib.sha256(installed.installed_archive()).hexdigest(),
+            release.current().commit,
+        )
         return built if built and not built.endswith(DIRTY) else f"sha256:{digest}"
     found = _git("rev-parse", "HEAD").strip()
     if changed := _git("status", "--porcelain").splitlines():
@@ -42,7 +45,7 @@ def commit() -> str:
     return found
 
 
-def dated() -> datetime:
+def commit_date() -> datetime:
     """Return the date of the commit, or that of the installation for an installed package."""
     if INSTALLED:
         return datetime.fromtimestamp(int((ROOT / "pyproject.toml").stat().st_mtime), UTC)
@@ -69,7 +72,7 @@ def archive(folder: Path) -> None:
     """Write the source as a tar file; the same commit gives the same bytes."""
     folder.mkdir(parents=True)
     if INSTALLED:
-        (folder / ARCHIVE).write_bytes(installed.archive())
+        (folder / ARCHIVE).write_bytes(installed.installed_archive())
         return
     # Override tar.umask, so that the operator's git configuration does not change the archive.
     _git("-c", "tar.umask=0022", "archive", "--format=tar", f"--output={folder / ARCHIVE}", "HEAD")

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from citadelle.airgap import lock, room
-from citadelle.airgap.lock import Pinned
-from citadelle.airgap.room import writing
+from citadelle.airgap.lock import PinnedRequirement
+from citadelle.airgap.room import explain_write_errors
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
@@ -43,7 +43,7 @@ _ERROR_LINES = 6
 
 
 @dataclass(frozen=True)
-class Set:
+class WheelSet:
     """The wheels of one lock file for one Python version; ``place`` is their subfolder."""
 
     place: str
@@ -52,11 +52,12 @@ class Set:
     listing: str
 
 
-def sets() -> list[Set]:
+def sets() -> list[WheelSet]:
     """Return every set of wheels except that of the images."""
-    project = [Set(f"py{one}", one, PROJECT, "requirements.lock") for one in PYTHONS]
+    project = [WheelSet(f"py{one}", one, PROJECT, "requirements.lock") for one in PYTHONS]
     patroni = [
-        Set(f"patroni-el/py{one}", one, images.LOCK, "requirements.txt") for one in PATRONI_PYTHONS
+        WheelSet(f"patroni-el/py{one}", one, images.LOCK, "requirements.txt")
+        for one in PATRONI_PYTHONS
     ]
     return project + patroni
 
@@ -70,7 +71,7 @@ def run(cluster: Cluster, to: str, steps: Steps) -> Path:
     folder = Path(to).expanduser().resolve() if to else FOLDER
     image_build.wheels(cluster, steps)
     partial = folder.with_name(f"{folder.name}.partial")
-    with room.told(folder):
+    with room.explain_disk_full(folder):
         shutil.rmtree(partial, ignore_errors=True)
         gather(partial, platform.machine(), steps)
         shutil.rmtree(folder, ignore_errors=True)
@@ -98,27 +99,27 @@ def gather(folder: Path, machine: str, steps: Steps) -> None:
     for one in sets():
         with steps.step(f"Roues {one.place}"):
             _gather(one, folder / one.place, machine)
-    with writing(folder):
+    with explain_write_errors(folder):
         shutil.copytree(image_build.WHEELS, folder / IMAGES)
 
 
-def _gather(one: Set, target: Path, machine: str) -> None:
+def _gather(one: WheelSet, target: Path, machine: str) -> None:
     wanted = lock.read(one.lock, one.python, machine)
     cache = CACHE / machine / one.place
-    with writing(cache):
+    with explain_write_errors(cache):
         cache.mkdir(parents=True, exist_ok=True)
         _prune_cache(cache, wanted)
         _copy_pure(cache, wanted)
         missing = [pinned for pinned in wanted if _find(cache, pinned) is None]
         if missing:
             _download(missing, cache, one.python, machine)
-    with writing(target):
+    with explain_write_errors(target):
         target.mkdir(parents=True)
         lines = [_copy_wheel(cache, target, pinned) for pinned in wanted]
         (target / one.listing).write_text("".join(lines), encoding="utf-8")
 
 
-def _copy_wheel(cache: Path, target: Path, pinned: Pinned) -> str:
+def _copy_wheel(cache: Path, target: Path, pinned: PinnedRequirement) -> str:
     wheel = _find(cache, pinned)
     if wheel is None:
         raise CitadelleError(f"{pinned.name} {pinned.version} : roue reçue, mais pas la bonne.")
@@ -126,12 +127,12 @@ def _copy_wheel(cache: Path, target: Path, pinned: Pinned) -> str:
     return f"{pinned.line(digest(wheel, 'sha256'))}\n"
 
 
-def _find(cache: Path, pinned: Pinned) -> Path | None:
-    wheels = (path for path in cache.glob("*.whl") if lock.identity(path)[0] == pinned.name)
+def _find(cache: Path, pinned: PinnedRequirement) -> Path | None:
+    wheels = (path for path in cache.glob("*.whl") if lock.name_and_version(path)[0] == pinned.name)
     return next((path for path in wheels if _is_trusted(path, pinned)), None)
 
 
-def _is_trusted(path: Path, pinned: Pinned) -> bool:
+def _is_trusted(path: Path, pinned: PinnedRequirement) -> bool:
     """Tell whether a wheel matches the lock file, or is the one built for the images."""
     return pinned.is_wheel(path) or _is_same(path, image_build.WHEELS / path.name)
 
@@ -140,7 +141,7 @@ def _is_same(path: Path, other: Path) -> bool:
     return other.is_file() and digest(path, "sha256") == digest(other, "sha256")
 
 
-def _prune_cache(cache: Path, wanted: Iterable[Pinned]) -> None:
+def _prune_cache(cache: Path, wanted: Iterable[PinnedRequirement]) -> None:
     """Remove cached files that are outdated, incomplete or corrupt."""
     kept = {_find(cache, pinned) for pinned in wanted}
     for path in cache.iterdir():
@@ -148,19 +149,21 @@ def _prune_cache(cache: Path, wanted: Iterable[Pinned]) -> None:
             path.unlink()
 
 
-def _copy_pure(cache: Path, wanted: Iterable[Pinned]) -> None:
+def _copy_pure(cache: Path, wanted: Iterable[PinnedRequirement]) -> None:
     """Reuse the pure-Python wheels that were built from sdists for the images.
 
     They run on any Python 3, and their build checked each sdist against the same lock file.
     """
-    built = {lock.identity(path): path for path in image_build.WHEELS.glob("*-none-any.whl")}
+    built = {
+        lock.name_and_version(path): path for path in image_build.WHEELS.glob("*-none-any.whl")
+    }
     for pinned in wanted:
         path = built.get((pinned.name, pinned.version))
         if path is not None and not pinned.is_wheel(path):
             shutil.copyfile(path, cache / path.name)
 
 
-def _download(missing: Sequence[Pinned], cache: Path, python: str, machine: str) -> None:
+def _download(missing: Sequence[PinnedRequirement], cache: Path, python: str, machine: str) -> None:
     with tempfile.NamedTemporaryFile("w", suffix=".txt") as file:
         file.write("".join(f"{pinned.line(*pinned.hashes)}\n" for pinned in missing))
         file.flush()

@@ -94,7 +94,7 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
     paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))
     authorities = (path.read_bytes() for path in paths)
-    first_end = datetime.fromtimestamp(min(pki.ends(cluster).values()), UTC)
+    first_end = datetime.fromtimestamp(min(pki.expiry_timestamps(cluster).values()), UTC)
     templates = (path.read_bytes() for path in sorted((ROOT / "config").rglob("*.j2")))
     return found | {
         "datacenters": ", ".join(inventory.datacenters),
@@ -128,13 +128,13 @@ def read(cluster: Cluster) -> Record | None:
     if not found:
         return None
     try:
-        said = json.loads(base64.b64decode(found[0]["value"]))
+        output = json.loads(base64.b64decode(found[0]["value"]))
         return Record(
-            said["inputs"],
-            said["history"],
-            said["reloaded"],
-            said["environment"],
-            str(said.get("version", "")),
+            output["inputs"],
+            output["history"],
+            output["reloaded"],
+            output["environment"],
+            str(output.get("version", "")),
         )
     except (ValueError, KeyError, TypeError):
         return None
@@ -220,7 +220,7 @@ def refuse_older(cluster: Cluster) -> None:
 
     The check is skipped when no container runs.
     """
-    found = containers.look(cluster)[0].values()
+    found = containers.observe(cluster)[0].values()
     if all(container.status != "running" for container in found):
         return
     advice = f"Quelqu'un l'a changé depuis un autre poste. {CATCH_UP}"
@@ -249,13 +249,13 @@ def refuse_older_tool(home: Home) -> None:
         version = _version(Cluster.load(home))
     except (CitadelleError, OSError):  # the command reports or repairs this itself
         return
-    if problem := older_tool(version):
+    if problem := older_tool_problem(version):
         raise CitadelleError(problem)
 
 
 def _version(cluster: Cluster) -> str:
     """Return the version last applied, from etcd or else from this workstation's record."""
-    found = containers.look(cluster)[0]
+    found = containers.observe(cluster)[0]
     running = [node for node in cluster.etcd if node in found and found[node].status == "running"]
     if len(running) > len(cluster.etcd) // 2:
         with suppress(CitadelleError):
@@ -264,10 +264,10 @@ def _version(cluster: Cluster) -> str:
     memory = cluster.home.applied_version
     version = memory.read_text(encoding="utf-8") if memory.is_file() else ""
     # The local record outlives `destroy`, so it only counts if the cluster still exists.
-    return version if older_tool(version) and (found or owned(cluster, "volume")) else ""
+    return version if older_tool_problem(version) and (found or owned(cluster, "volume")) else ""
 
 
-def older_tool(version: str) -> str | None:
+def older_tool_problem(version: str) -> str | None:
     """Return a French message if this Citadelle is older than ``version``, else None."""
     with suppress(InvalidVersion):
         if Version(version) > Version(release.current().version):
@@ -281,7 +281,7 @@ def older_tool(version: str) -> str | None:
 
 def conflict(cluster: Cluster, known: Record | None) -> str | None:
     """Describe in French what the local files would undo; None if they are up to date."""
-    if known and (problem := older_tool(known.version)):
+    if known and (problem := older_tool_problem(known.version)):
         return problem
     if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
         return None
@@ -295,7 +295,7 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
     )
     return "\n".join(
         [
-            f"Le cluster a été changé par {last['who']} le {shown(last)}, et les fichiers de ce "
+            f"Le cluster a été changé par {last['who']} le {date_of(last)}, et les fichiers de ce "
             "poste n'en viennent pas. Ils remettraient :",
             *(f"  {change}" for change in different),
             f"{advice} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
@@ -303,7 +303,7 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
     )
 
 
-def shown(entry: Mapping[str, Any]) -> str:
+def date_of(entry: Mapping[str, Any]) -> str:
     """Format the date of a history entry for the operator."""
     return f"{datetime.fromisoformat(entry['when']):%d/%m/%Y à %H:%M} UTC"
 

@@ -62,7 +62,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     if election.suspended(cluster):
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
             start(cluster, *cluster.pg)
-            election.hold(cluster)
+            election.elect(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
             # The first node to start initializes the cluster.
@@ -78,24 +78,24 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         data_volumes.ensure_unarchived(cluster, *cluster.pg)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
-    if held := [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]:
+    if held := [*diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster))]:
         raise CitadelleError("\n".join(f"{line}." for line in held))
-    with steps.step("PostgreSQL : réplicas") as tell:
-        readiness.wait_replicas(cluster, tell)
-        share_configuration(cluster)
+    with steps.step("PostgreSQL : réplicas") as report:
+        readiness.wait_replicas(cluster, report)
+        ensure_dynamic_configuration(cluster)
     if ran:
         reload_files(cluster)
     with steps.step("Écriture et lecture par chaque entrée"):
-        readiness.wait_entrances(cluster)
+        readiness.wait_endpoints(cluster)
     with steps.step("Santé de tous les conteneurs"):
         readiness.wait_healthy(cluster)
     if not spare:  # else the primary may not archive yet
         backups.ensure_first(cluster, steps)
-        etcd_leader.keep_apart(cluster, steps)
+        etcd_leader.place_leader(cluster, steps)
     # This ends an interrupted `rotate`: every component now has the passwords of .env.
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
-    disk_moves.tidy(cluster)
+    disk_moves.clean_up(cluster)
     return steps
 
 
@@ -126,7 +126,7 @@ def prepare(
     cluster: Cluster, steps: Steps, spare: Collection[str] = (), down: Sequence[str] = ()
 ) -> None:
     """Start everything but PostgreSQL, and deliver its files; ``down`` lists absent etcd nodes."""
-    preflight.refuse_strays(cluster)
+    preflight.refuse_undeclared_nodes(cluster)
     preflight.refuse_new_members(cluster)
     install(cluster, steps, may_stop=True)
     disk_moves.move_stopped(cluster, steps, {*cluster.pg} - {*spare})
@@ -144,7 +144,7 @@ def prepare(
 
 
 def _running(cluster: Cluster) -> set[str]:
-    return {name for name, one in containers.look(cluster)[0].items() if one.running}
+    return {name for name, one in containers.observe(cluster)[0].items() if one.running}
 
 
 def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
@@ -157,7 +157,7 @@ def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
 def start_primary(cluster: Cluster, node: str) -> None:
     """Start the PostgreSQL node that the others will clone, and wait until it is the leader."""
     if election.suspended(cluster):
-        election.appoint(cluster, dcs.read(cluster), node)
+        election.appoint(cluster, dcs.read_keys(cluster), node)
     start(cluster, node)
     readiness.wait_primary(cluster)
     suspend_strict(cluster)
@@ -211,7 +211,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     with steps.step("Vérifications"):
         preflight.check(cluster)
         applied.refuse_older(cluster)
-    have_images(cluster, steps)
+    ensure_images(cluster, steps)
     dns.check(cluster)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
         # This is another operator's workstation, or an earlier release wrote the file.
@@ -219,12 +219,12 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     if pending := delivery.pending(cluster):
         with steps.step("Configurations validées par HAProxy"):
             validate.proxies(cluster, pending)
-    old = external_state.old_etcd(cluster)
+    old = external_state.with_old_etcd_ports(cluster)
     if old is not None and engine.names(
         "volume", machines=cluster.topology.machines, cluster=cluster.name
     ):
         with steps.step("etcd : nouveau port des membres"):
-            external_state.move_peers(old, cluster)
+            external_state.update_peer_urls(old, cluster)
     if may_stop:
         subnets.renumber_networks(cluster, steps)
     compose.write(cluster)
@@ -232,12 +232,12 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
         others = [c for c in cluster.topology.consumers if c.role is not Role.PG]
         delivery.deliver(cluster, images.name(cluster.topology, "pod"), others)
         # The packet filters must admit the joining nodes before any later check can pass.
-        reload.filters(cluster, _running(cluster) & {*cluster.topology.pause_containers})
+        reload.load_filters(cluster, _running(cluster) & {*cluster.topology.pause_containers})
 
 
-def have_images(cluster: Cluster, steps: Steps) -> None:
+def ensure_images(cluster: Cluster, steps: Steps) -> None:
     """Take the missing images from the running cluster or build them, then send them out."""
-    image_build.take_running(cluster, steps)
+    image_build.fetch_running(cluster, steps)
     image_build.build(cluster, steps)
     image_build.send(cluster, steps)
 
@@ -282,15 +282,15 @@ def _before_patroni(topology: Topology) -> tuple[str, ...]:
 def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None:
     """Start these containers and their dependencies as .env describes them, except ``spare``."""
     if spare:
-        start_alone(cluster, [name for name in services if name not in spare])
+        start_only(cluster, [name for name in services if name not in spare])
     else:
         compose.up(cluster, *services, orphans=False)
-    cut = containers.disconnected(cluster.topology, containers.look(cluster)[0])
+    cut = containers.disconnected(cluster.topology, containers.observe(cluster)[0])
     if names := [name for name in cut if name in services]:
         engine.containers.restart(*map(cluster.topology.container, names))
 
 
-def start_alone(cluster: Cluster, names: Sequence[str]) -> None:
+def start_only(cluster: Cluster, names: Sequence[str]) -> None:
     """Create or update these containers and start them, without their dependencies."""
     if names:
         compose.up(cluster, *names, alone=True)
@@ -310,10 +310,10 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
 def reconcile(cluster: Cluster) -> None:
     """Bring the accounts and Patroni's dynamic configuration in line with .env."""
     accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
-    share_configuration(cluster)
+    ensure_dynamic_configuration(cluster)
 
 
-def share_configuration(cluster: Cluster) -> None:
+def ensure_dynamic_configuration(cluster: Cluster) -> None:
     """Bring Patroni's dynamic configuration, which is stored in etcd, in line with .env."""
     wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
     patroni = Patroni(cluster)
@@ -323,7 +323,7 @@ def share_configuration(cluster: Cluster) -> None:
     patroni.ensure_configuration(wanted)
 
 
-def report(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
+def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
     """Show members, roles and addresses, then how long everything took."""
     console.print(show.cluster(seen or status.observe(cluster)))
     total = sum(seconds for _, seconds in steps.durations)

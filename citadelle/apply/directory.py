@@ -24,14 +24,14 @@ NOBODY = 65534
 RELAY_SECONDS = 30
 
 
-def changes(found: Plan) -> bool:
+def settings_changed(plan: Plan) -> bool:
     """Tell whether the plan delivers LDAP settings that no PostgreSQL node has yet."""
-    topology, seen = found.desired.topology, found.observed
+    topology, seen = plan.desired.topology, plan.observed
     if not topology.settings.ldap_address:
         return False
-    wanted = _ours(found.desired.files[topology.pg[0]])
+    wanted = _ldap_digests(plan.desired.files[topology.pg[0]])
     there = [
-        _ours({path: one.sha256 for path, one in seen.files[node].items()})
+        _ldap_digests({path: one.sha256 for path, one in seen.files[node].items()})
         for node in topology.pg
         if node in seen.files
     ]
@@ -39,17 +39,18 @@ def changes(found: Plan) -> bool:
     return wanted not in there if there else not seen.environment
 
 
-def _ours(files: Mapping[str, str]) -> list[str | None]:
+def _ldap_digests(files: Mapping[str, str]) -> list[str | None]:
     return [files.get(path) for path in directory.FILES]
 
 
-def check(cluster: Cluster, found: Plan) -> None:
+def check(cluster: Cluster, plan: Plan) -> None:
     """Raise CitadelleError when a machine of PostgreSQL cannot use the directory."""
-    topology, asked = cluster.topology, call(cluster)
+    topology, asked = cluster.topology, probe_request(cluster)
     running = {
-        topology.machine(node): topology.there(holder.image, node)
+        topology.machine(node): topology.there(pause_container.image, node)
         for node in topology.pg
-        if (holder := found.observed.containers.get(f"{node}-net")) and holder.started
+        if (pause_container := plan.observed.containers.get(f"{node}-net"))
+        and pause_container.started
     }
     servers = cluster.settings.dns_servers
     problems = {
@@ -70,13 +71,13 @@ def check(cluster: Cluster, found: Plan) -> None:
             )
 
 
-def confirm(cluster: Cluster, found: Plan) -> None:
+def confirm(cluster: Cluster, plan: Plan) -> None:
     """Wait until each running PostgreSQL node reaches the directory through its relay."""
-    asked = call(cluster)._replace(address=directory.relay_names(cluster.settings)[0])
+    asked = probe_request(cluster)._replace(address=directory.relay_names(cluster.settings)[0])
     question = json.dumps(asked).encode()
 
     def missing() -> str | None:
-        for node in found.observed.servers:
+        for node in plan.observed.servers:
             box = cluster.topology.container(node)
             if problem := engine.execute(box, *_program(), stdin=question):
                 return f"depuis {node}, {problem}"
@@ -86,13 +87,13 @@ def confirm(cluster: Cluster, found: Plan) -> None:
     wait_until(missing, "Annuaire", RELAY_SECONDS, advice)
 
 
-def call(cluster: Cluster) -> Call:
+def probe_request(cluster: Cluster) -> Call:
     """Build the probe's LDAP request from the settings."""
-    s, files = cluster.settings, delivery.directory_files(cluster)
+    s, files = cluster.settings, delivery.ldap_files(cluster)
     return Call(
         s.ldap_address,
         s.ldap_port,
-        directory.name(s),
+        directory.server_name(s),
         s.ldap_port in directory.STARTTLS_PORTS,
         files[directory.AUTHORITY].decode("ascii", errors="ignore"),
         directory.TLS12_SUITES,

@@ -23,10 +23,12 @@ RESTARTS = (Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY)
 
 
 def perform(
-    roll: OperationContext, actions: Sequence[Action], deliver: Callable[[Collection[str]], None]
+    operation: OperationContext,
+    actions: Sequence[Action],
+    deliver: Callable[[Collection[str]], None],
 ) -> None:
     """Run the actions until one fails; if it is a restart, name the nodes that were not touched."""
-    watch = {*roll.cluster.topology.watch}
+    watch = {*operation.cluster.topology.watch}
     deliveries = {action.target for action in actions if action.kind is Kind.DELIVER}
     rest = [action for action in actions if action.kind not in (Kind.BUILD, Kind.DELIVER)]
     # Prometheus gets the new expiry dates last; otherwise a failed renewal would raise no alert.
@@ -35,7 +37,7 @@ def perform(
         batches = planner.batches([one for one in rest if (one.target in watch) is last])
         for done, batch in enumerate(batches):
             try:
-                act(roll, batch)
+                act(operation, batch)
             except CitadelleError as error:
                 if batch[0].kind not in RESTARTS:
                     raise
@@ -47,51 +49,58 @@ def perform(
 
 
 def deliver_files(
-    roll: OperationContext, image: str, only: Callable[[str], bool] | None, names: Collection[str]
+    operation: OperationContext,
+    image: str,
+    only: Callable[[str], bool] | None,
+    names: Collection[str],
 ) -> None:
     """Deliver the files of these containers; ``only`` selects some of the paths."""
-    if readers := [reader for reader in roll.cluster.topology.consumers if reader.name in names]:
-        with roll.steps.step("Livraison des fichiers"):
-            delivery.deliver(roll.cluster, image, readers, only)
+    if consumers := [
+        consumer for consumer in operation.cluster.topology.consumers if consumer.name in names
+    ]:
+        with operation.steps.step("Livraison des fichiers"):
+            delivery.deliver(operation.cluster, image, consumers, only)
 
 
-def act(roll: OperationContext, batch: Sequence[Action]) -> None:
+def act(operation: OperationContext, batch: Sequence[Action]) -> None:
     """Carry out one action, or one batch of actions that run together."""
-    cluster, action = roll.cluster, batch[0]
+    cluster, action = operation.cluster, batch[0]
     if action.kind in (*RESTARTS, *node_maintenance.KINDS):
-        (_restart if action.kind in RESTARTS else node_maintenance.act)(roll, action)
+        (_restart if action.kind in RESTARTS else node_maintenance.act)(operation, action)
         return
-    with roll.steps.step(f"{planner.TITLES[action.kind]} : {planner.targets(batch)}") as tell:
+    with operation.steps.step(
+        f"{planner.TITLES[action.kind]} : {planner.targets(batch)}"
+    ) as report:
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
         elif action.kind is Kind.SQL:
-            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), tell)
+            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), report)
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
-            bootstrap.share_configuration(cluster)
-            reload.wait_shared(cluster)
+            bootstrap.ensure_dynamic_configuration(cluster)
+            reload.wait_dynamic_configuration(cluster)
         elif action.kind is Kind.REMOVE:
-            teardown.release_address([cluster.topology.container(action.target)])
+            teardown.release_vip([cluster.topology.container(action.target)])
             engine.containers.remove(cluster.topology.container(action.target))
         else:
-            bootstrap.start_alone(cluster, action.containers)
+            bootstrap.start_only(cluster, action.containers)
 
 
-def _restart(roll: OperationContext, action: Action) -> None:
+def _restart(operation: OperationContext, action: Action) -> None:
     """Restart one node of a healthy cluster, and wait until it is healthy again."""
-    cluster, node = roll.cluster, action.target
+    cluster, node = operation.cluster, action.target
     readiness.wait_healthy(cluster, HEALTH_SECONDS)
     serves = rollout.serving(cluster.topology, node) & {*action.containers}
     if action.kind is Kind.RESTART_PRIMARY:
-        node_restart.primary(roll, node)
+        node_restart.restart_primary(operation, node)
     # A failover may have made it the primary since the plan.
     elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
         switchover.await_preferred(cluster, node)
-        outcome = switchover.run(cluster, roll.steps, patience=roll.patience)
-        roll.notes += [outcome.problem] if outcome.problem else []
-        roll.wait_back(f"{node} devenu réplica")
+        outcome = switchover.run(cluster, operation.steps, drain_timeout=operation.drain_timeout)
+        operation.notes += [outcome.problem] if outcome.problem else []
+        operation.wait_back(f"{node} devenu réplica")
     if action.kind in (Kind.RESTART, Kind.REPLACE):
-        node_restart.restart(roll, action)
+        node_restart.restart(operation, action)
     if action.kind is not Kind.SWITCHOVER:
-        roll.wait_back(f"{node} de retour, cluster sain")
+        operation.wait_back(f"{node} de retour, cluster sain")

@@ -42,23 +42,23 @@ ELECTION_SECONDS = 10
 Approve = Callable[[Plan], None]
 
 
-def rolling_only(found: Plan) -> None:
+def require_rolling(plan: Plan) -> None:
     """Refuse a plan unless the cluster is healthy and can be changed one node at a time."""
-    if found.observed.health.drained:
-        raise CitadelleError(f"{found.observed.health.maintenance}.")
-    _refuse_outage(found)
-    for action in found.of(Kind.START, Kind.ADD):
+    if plan.observed.health.drained:
+        raise CitadelleError(f"{plan.observed.health.maintenance}.")
+    _refuse_outage(plan)
+    for action in plan.of(Kind.START, Kind.ADD):
         if not action.containers:
             raise CitadelleError(
                 f"Cluster pas sain, rien de plus n'est touché : {action.target} : {action.reason}"
                 " (« invoke up »)."
             )
-    if found.emptied:
-        console.print(f"[yellow]⚠[/] {plain(found.emptied)}.")
+    if plan.emptied:
+        console.print(f"[yellow]⚠[/] {plain(plan.emptied)}.")
 
 
-def _refuse_outage(found: Plan) -> None:
-    for action in found.of(Kind.REPLACE_ALL):
+def _refuse_outage(plan: Plan) -> None:
+    for action in plan.of(Kind.REPLACE_ALL):
         raise CitadelleError(
             f"Pas nœud par nœud : {action.reason}. « invoke up » l'applique, avec une coupure."
         )
@@ -69,75 +69,75 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     pki.require(cluster)
     if scope.node:
         bootstrap.require_known(cluster.topology, scope.node)
-    found = _plan(cluster, scope)
-    applied.refuse_unlimited(cluster, found.observed.record)
-    if _in_maintenance(cluster, found):
-        return replace(found, actions=[*maintenance_plan.meanwhile(found.observed.health)])
-    return _checked(cluster, found, scope, strays=strays)
+    plan = _plan(cluster, scope)
+    applied.refuse_unlimited(cluster, plan.observed.record)
+    if _in_maintenance(cluster, plan):
+        return replace(plan, actions=[*maintenance_plan.repairs(plan.observed.health)])
+    return _checked(cluster, plan, scope, strays=strays)
 
 
-def _in_maintenance(cluster: Cluster, found: Plan) -> bool:
+def _in_maintenance(cluster: Cluster, plan: Plan) -> bool:
     """Tell whether drained nodes must stay stopped; a site takeover overrides a maintenance."""
-    return bool(found.observed.health.drained) and dr_state.load(cluster.home) is None
+    return bool(plan.observed.health.drained) and dr_state.load(cluster.home) is None
 
 
-def _checked(cluster: Cluster, found: Plan, scope: Scope, *, strays: bool) -> Plan:
+def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
     if not strays:
-        preflight.refuse_strays(cluster)
-    if not found.online:
+        preflight.refuse_undeclared_nodes(cluster)
+    if not plan.online:
         preflight.check(cluster)
         dns.check(cluster)
         check_disks(cluster)
-    if found.actions and not (found.online and found.observed.record):
+    if plan.actions and not (plan.online and plan.observed.record):
         applied.refuse_older(cluster)
-    elif found.actions and (problem := applied.conflict(cluster, found.observed.record)):
+    elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
         raise CitadelleError(problem)
-    _check_declared(cluster, found)
-    if directory.changes(found):
-        directory.check(cluster, found)
-    behind = any(rollout.new_image(found.desired, found.observed, node) for node in cluster.pg)
+    _check_declared(cluster, plan)
+    if directory.settings_changed(plan):
+        directory.check(cluster, plan)
+    behind = any(rollout.new_image(plan.desired, plan.observed, node) for node in cluster.pg)
     if scope.node in cluster.pgbouncer and behind:
         # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    return planner.with_unlogged(cluster, planner.explained(cluster, found, scope))
+    return planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
 
 
-def _check_declared(cluster: Cluster, found: Plan) -> None:
-    for problem in found.observed.unstartable:
+def _check_declared(cluster: Cluster, plan: Plan) -> None:
+    for problem in plan.observed.unstartable:
         raise CitadelleError(problem)
-    if found.observed.declarations and (leader := found.observed.health.leader):
-        new = rollout.new_image(found.desired, found.observed, leader)
+    if plan.observed.declarations and (leader := plan.observed.health.leader):
+        new = rollout.new_image(plan.desired, plan.observed, leader)
         declared.check(cluster.topology, leader, new_image=bool(new))
 
 
 def _plan(cluster: Cluster, scope: Scope) -> Plan:
     try:
-        found = planner.make(cluster, scope)
+        plan = planner.make(cluster, scope)
     except CitadelleError:
         engine.require()
         raise
-    if not found.observed.health.leader and any(not a.changes for a in found.of(Kind.REPLACE_ALL)):
+    if not plan.observed.health.leader and any(not a.changes for a in plan.of(Kind.REPLACE_ALL)):
         # A switchover may be under way: once it has ended, no outage is needed.
         with suppress(CitadelleError):
             readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
         return planner.make(cluster, scope)
-    return found
+    return plan
 
 
-def _begin(roll: OperationContext, scope: Scope, *, strays: bool) -> Plan:
+def _begin(operation: OperationContext, scope: Scope, *, strays: bool) -> Plan:
     """Finish any interrupted disk move, then return the plan."""
-    found = prepare(roll.cluster, scope, strays=strays)
-    if not found.online and disk_moves.resume(roll.cluster, roll.steps):
-        found = prepare(roll.cluster, scope, strays=strays)
-    if not found.of(Kind.ADD):
-        dr_state.refuse(roll.cluster.home, "Changer le cluster")
-    return found
+    plan = prepare(operation.cluster, scope, strays=strays)
+    if not plan.online and disk_moves.resume(operation.cluster, operation.steps):
+        plan = prepare(operation.cluster, scope, strays=strays)
+    if not plan.of(Kind.ADD):
+        dr_state.refuse(operation.cluster.home, "Changer le cluster")
+    return plan
 
 
 def run(
-    roll: OperationContext,
+    operation: OperationContext,
     scope: Scope = PENDING,
-    approve: Approve = rolling_only,
+    approve: Approve = require_rolling,
     *,
     strays: bool = False,
 ) -> Status | None:
@@ -149,84 +149,90 @@ def run(
         CitadelleError: before anything is touched if the plan is refused, or later with the step
             that failed. A new run continues from the state that it finds.
     """
-    found = _begin(roll, scope, strays=strays)
-    if not _in_maintenance(roll.cluster, found):
-        return _converge(roll, found, scope, approve, strays=strays)
-    approve(found)
-    for action in found.actions:
-        dispatch.act(roll, [action])
-    machine = roll.cluster.topology.machine(found.observed.health.drained[0]).name
+    plan = _begin(operation, scope, strays=strays)
+    if not _in_maintenance(operation.cluster, plan):
+        return _converge(operation, plan, scope, approve, strays=strays)
+    approve(plan)
+    for action in plan.actions:
+        dispatch.act(operation, [action])
+    machine = operation.cluster.topology.machine(plan.observed.health.drained[0]).name
     wait_until(
         lambda: (
-            "; ".join(maintenance_plan.problems_elsewhere(status.health(roll.cluster), machine))
+            "; ".join(
+                maintenance_plan.problems_elsewhere(status.health(operation.cluster), machine)
+            )
             or None
         ),
         f"Cluster sain sans {machine}",
         HEALTH_SECONDS,
-        f"{found.observed.health.maintenance}.",
+        f"{plan.observed.health.maintenance}.",
     )
-    seen = status.observe(roll.cluster)
-    if planner.make(roll.cluster, scope, seen).changes:
+    seen = status.observe(operation.cluster)
+    if planner.make(operation.cluster, scope, seen).changes:
         raise CitadelleError(f"{seen.maintenance}. D'ici là, vos changements attendent.")
-    roll.notes.append(f"{seen.maintenance}.")
+    operation.notes.append(f"{seen.maintenance}.")
     return seen
 
 
 def _converge(
-    roll: OperationContext, found: Plan, scope: Scope, approve: Approve, *, strays: bool
+    operation: OperationContext, plan: Plan, scope: Scope, approve: Approve, *, strays: bool
 ) -> Status | None:
-    cluster = roll.cluster
+    cluster = operation.cluster
     changed: dict[str, None] = {}
-    new_directory = directory.changes(found)
+    new_directory = directory.settings_changed(plan)
     for _ in range(ROUNDS):
-        if not found.actions:
+        if not plan.actions:
             break
-        approve(found)
-        changed |= dict.fromkeys(one.name for action in found.actions for one in action.changes)
-        scope = _carry_out(roll, found, scope)
-        found = _plan(cluster, scope)
-        if found.of(Kind.START):  # a container that was just added may still be starting
+        approve(plan)
+        changed |= dict.fromkeys(one.name for action in plan.actions for one in action.changes)
+        scope = _carry_out(operation, plan, scope)
+        plan = _plan(cluster, scope)
+        if plan.of(Kind.START):  # a container that was just added may still be starting
             with suppress(CitadelleError):
                 readiness.wait_healthy(cluster, HEALTH_SECONDS)
-            found = _plan(cluster, scope)
+            plan = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower a parameter before its primary does
             break
-        _check_declared(cluster, found)
+        _check_declared(cluster, plan)
     else:
         raise CitadelleError(
-            f"Appliqué, et toujours pas en vigueur ({planner.targets(found.actions)}) : « invoke "
+            f"Appliqué, et toujours pas en vigueur ({planner.targets(plan.actions)}) : « invoke "
             "plan » dit quoi, « invoke logs » pourquoi."
         )
-    _in_force(found, changed)
+    _show_in_force(plan, changed)
     if new_directory and not scope.node:
-        with roll.steps.step("Annuaire joint depuis chaque PostgreSQL"):
-            directory.confirm(cluster, found)
-    seen = _finish(roll, found)
-    if not (found.actions or scope.node) and service.advance(cluster):
-        return run(roll, approve=approve, strays=strays)
+        with operation.steps.step("Annuaire joint depuis chaque PostgreSQL"):
+            directory.confirm(cluster, plan)
+    seen = _finish(operation, plan)
+    if not (plan.actions or scope.node) and service.advance(cluster):
+        return run(operation, approve=approve, strays=strays)
     return seen
 
 
-def _finish(roll: OperationContext, found: Plan) -> Status | None:
+def _finish(operation: OperationContext, plan: Plan) -> Status | None:
     """Check that the cluster serves, then see to backups, collations and etcd's leader."""
-    cluster, steps, health = roll.cluster, roll.steps, found.observed.health
-    if left := [*rollout.actions(found.desired, found.observed, PENDING)]:
-        roll.notes.append(f"Attendent encore : {planner.targets(left)} (« invoke up »).")
-    roll.notes += found.observed.lost
-    if not applied.conflict(cluster, found.observed.record):
+    cluster, steps, health = operation.cluster, operation.steps, plan.observed.health
+    if left := [*rollout.actions(plan.desired, plan.observed, PENDING)]:
+        operation.notes.append(f"Attendent encore : {planner.targets(left)} (« invoke up »).")
+    operation.notes += plan.observed.lost
+    if not applied.conflict(cluster, plan.observed.record):
         applied.record(cluster)
-    if not left and compose.read_env(cluster.home.compose_env) != found.desired.environment:
+    if not left and compose.read_env(cluster.home.compose_env) != plan.desired.environment:
         compose.write(cluster)  # another workstation applied these files
     with steps.step("Écriture et lecture par chaque entrée"), ThreadPoolExecutor() as pool:
         # Collations are only checked once every PostgreSQL node has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)
-        stale = None if mixed else pool.submit(collations.changed, collations.on_primary(cluster))
+        stale = (
+            None
+            if mixed
+            else pool.submit(collations.outdated_databases, collations.on_primary(cluster))
+        )
         state = pool.submit(status.observe, cluster, health)
-        tidied = pool.submit(disk_moves.tidy, cluster)
+        tidied = pool.submit(disk_moves.clean_up, cluster)
         etcd_users.ensure_auth(cluster)
-        readiness.wait_entrances(cluster)
+        readiness.wait_endpoints(cluster)
     tidied.result()
-    freshness.remember(cluster.home, health.running)
+    freshness.cache_dates(cluster.home, health.running)
     done, saved = len(steps.durations), state.result().saved
     if not mixed and not (
         saved and saved.backups and saved.backups[-1].version == cluster.settings.pg_major
@@ -236,45 +242,45 @@ def _finish(roll: OperationContext, found: Plan) -> Status | None:
     if stale and stale.result():
         collations.ensure(collations.on_primary(cluster), steps)
     if health.better_etcd_leader:
-        etcd_leader.keep_apart(cluster, steps)
+        etcd_leader.place_leader(cluster, steps)
     if not left:
-        vip.wait(cluster, steps)
+        vip.wait_vip(cluster, steps)
     return state.result() if len(steps.durations) == done else None
 
 
-def _in_force(found: Plan, names: Iterable[str]) -> None:
+def _show_in_force(plan: Plan, names: Iterable[str]) -> None:
     """Print the value in force on each node, for the names that are PostgreSQL parameters."""
     for name in names:
         nodes: dict[str, list[str]] = {}
-        for node, server in found.observed.servers.items():
+        for node, server in plan.observed.servers.items():
             if name in server.settings:
                 nodes.setdefault(server.settings[name].shown, []).append(node)
         for value, having in nodes.items():
             console.print(plain(f"  En vigueur : {name} = {value} ({', '.join(having)})"))
 
 
-def online(roll: OperationContext, *, certificates: bool = False) -> None:
+def apply_online(operation: OperationContext, *, certificates: bool = False) -> None:
     """Apply only the changes that need no restart, even if the cluster is not healthy.
 
     With ``certificates``, only deliver and reload the certificates.
     """
-    cluster = roll.cluster
+    cluster = operation.cluster
     # A certificate that awaits the site's CA must not block the renewal of the cluster's own.
     (pki.require_own if certificates else pki.require)(cluster)
-    found = _plan(cluster, PENDING)
-    _refuse_outage(found)
-    health, watch = found.observed.health, cluster.topology.watch
-    if not (holder := found.observed.containers.get(f"{health.leader}-net")):
+    plan = _plan(cluster, PENDING)
+    _refuse_outage(plan)
+    health, watch = plan.observed.health, cluster.topology.watch
+    if not (pause_container := plan.observed.containers.get(f"{health.leader}-net")):
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
-    actions = (
-        _certificates(found) if certificates else found.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
-    )
+    actions = _certificates(plan) if certificates else plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     if health.silent:  # the expiry alert must still fire for the unreachable machines
         actions = [one for one in actions if not (certificates and one.target in watch)]
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
     only = _renewed if certificates else None
     # Deliver with the running image: newer images may not be built yet.
-    dispatch.perform(roll, actions, partial(dispatch.deliver_files, roll, holder.image, only))
+    dispatch.perform(
+        operation, actions, partial(dispatch.deliver_files, operation, pause_container.image, only)
+    )
     if health.silent:
         raise CitadelleError(
             f"Fait, sauf sur {', '.join(health.silent)}, qui ne répond pas : relancez à son retour."
@@ -285,67 +291,69 @@ def _renewed(path: str) -> bool:
     return reloadable.is_leaf(path) or path == reloadable.EXPIRY_RULES
 
 
-def _certificates(found: Plan) -> list[Action]:
+def _certificates(plan: Plan) -> list[Action]:
     """Return the deliveries and reloads of leaf certificates; CitadelleError if they need more."""
-    authority = any(path.startswith("tls/ca-") for a in found.of(Kind.DELIVER) for path in a.files)
-    if authority or not all(one.definition for one in found.observed.containers.values()):
+    authority = any(path.startswith("tls/ca-") for a in plan.of(Kind.DELIVER) for path in a.files)
+    if authority or not all(one.definition for one in plan.observed.containers.values()):
         raise CitadelleError(
             "Une autorité, un nœud ou une version attend : « invoke up » l'applique, et les "
             "certificats avec."
         )
     # Include the containers that await replacement, since it may not come soon.
-    reloads = diff.reloads(found.desired, found.observed, replacing=False)
+    reloads = diff.reloads(plan.desired, plan.observed, replacing=False)
     return [
         replace(action, files=paths)
-        for action in (*found.of(Kind.DELIVER), *reloads)
+        for action in (*plan.of(Kind.DELIVER), *reloads)
         if (paths := tuple(filter(_renewed, action.files)))
     ]
 
 
-def _carry_out(roll: OperationContext, found: Plan, scope: Scope) -> Scope:
+def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     """Carry out a plan, or only its start step; return the scope of the next round."""
-    cluster, steps = roll.cluster, roll.steps
-    _require_libraries(roll, found)
-    if everything := found.of(Kind.REPLACE_ALL):
+    cluster, steps = operation.cluster, operation.steps
+    _require_libraries(operation, plan)
+    if everything := plan.of(Kind.REPLACE_ALL):
         if everything[0].changes:
             # Leave a marker: after compose.env is rewritten, nothing else shows that the old and
             # the new containers are incompatible.
-            bootstrap.have_images(cluster, steps)
+            bootstrap.ensure_images(cluster, steps)
             files.replace(
                 cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
             )
         steps.durations += bootstrap.up(cluster).durations
         return scope
-    if any(not action.containers for action in found.of(Kind.START, Kind.ADD)):
-        if new := join.joining(cluster):
+    if any(not action.containers for action in plan.of(Kind.START, Kind.ADD)):
+        if new := join.joining_nodes(cluster):
             join.add(cluster, new, steps)
             return replace(scope, balancers_first=True)
-        steps.durations += bootstrap.up(cluster, _serving(found)).durations
+        steps.durations += bootstrap.up(cluster, _serving(plan)).durations
         return scope
-    if not found.online or found.observed.edition != images.current_edition():
-        bootstrap.have_images(cluster, steps)
-    _validate(roll, found)
+    if not plan.online or plan.observed.edition != images.current_edition():
+        bootstrap.ensure_images(cluster, steps)
+    _validate(operation, plan)
     applied.record(cluster)
     compose.write(cluster)
-    if not found.online:
+    if not plan.online:
         disk_moves.move_stopped(cluster, steps)
     image = images.name(cluster.topology, "pod")
-    dispatch.perform(roll, found.actions, partial(dispatch.deliver_files, roll, image, None))
+    dispatch.perform(
+        operation, plan.actions, partial(dispatch.deliver_files, operation, image, None)
+    )
     return replace(scope, force=False)
 
 
-def _require_libraries(roll: OperationContext, found: Plan) -> None:
+def _require_libraries(operation: OperationContext, plan: Plan) -> None:
     """Refuse new images on which a database would lose an extension."""
-    topology, leader = roll.cluster.topology, found.observed.health.leader
-    if leader and rollout.new_image(found.desired, found.observed, leader):
-        image_build.take_running(roll.cluster, roll.steps)
-        image_build.build(roll.cluster, roll.steps)
+    topology, leader = operation.cluster.topology, plan.observed.health.leader
+    if leader and rollout.new_image(plan.desired, plan.observed, leader):
+        image_build.fetch_running(operation.cluster, operation.steps)
+        image_build.build(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
 
 
-def _serving(found: Plan) -> set[str]:
+def _serving(plan: Plan) -> set[str]:
     """Return the serving containers, which a start must skip: they are replaced node by node."""
-    health, topology = found.observed.health, found.desired.topology
+    health, topology = plan.observed.health, plan.desired.topology
     if not health.leader:
         return set()
     well = {name for name, word in health.containers.items() if word == "healthy"}
@@ -355,16 +363,16 @@ def _serving(found: Plan) -> set[str]:
     return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}
 
 
-def _validate(roll: OperationContext, found: Plan) -> None:
+def _validate(operation: OperationContext, plan: Plan) -> None:
     """Validate the new configurations with HAProxy, Patroni and PostgreSQL before any delivery."""
-    cluster, delivered = roll.cluster, found.of(Kind.DELIVER)
+    cluster, delivered = operation.cluster, plan.of(Kind.DELIVER)
 
     def having(*paths: str) -> list[str]:
         return [action.target for action in delivered if {*paths} & {*action.files}]
 
     proxies, nodes = having("haproxy.cfg", "cancel.lua", "checks.lua"), having("patroni.yml")
     if proxies or nodes or having(reloadable.PARAMETERS):
-        with roll.steps.step("Configurations validées"):
+        with operation.steps.step("Configurations validées"):
             validate.proxies(cluster, proxies)
             if nodes:
                 validate.patroni(cluster, nodes)

@@ -8,7 +8,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 
 
-def _last(cluster: Cluster) -> dict[str, str]:
+def _last_environment(cluster: Cluster) -> dict[str, str]:
     """Return build/compose.env as the last `up` wrote it; nothing if it is another cluster's."""
     values = compose.read_env(cluster.home.compose_env)
     ca = pki.fingerprint(cluster.home)
@@ -16,16 +16,16 @@ def _last(cluster: Cluster) -> dict[str, str]:
     return values if same else {}
 
 
-def old_etcd(cluster: Cluster) -> Cluster | None:
+def with_old_etcd_ports(cluster: Cluster) -> Cluster | None:
     """Return the cluster with etcd's previous ports, or None if the peer port has not changed."""
-    values = _last(cluster)
+    values = _last_environment(cluster)
     peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
     if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
         return None
     return cluster.with_settings(etcd_client_port=int(client), etcd_peer_port=int(peer))
 
 
-def move_peers(old: Cluster, new: Cluster) -> None:
+def update_peer_urls(old: Cluster, new: Cluster) -> None:
     """Give the members' new peer URLs to the quorum, which still runs on its old ports."""
     compose.up(new, *new.etcd)
     etcd.wait_quorum(old)

@@ -17,7 +17,7 @@ from citadelle.observe import copying, replay_progress, status, words
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
 REPLICAS_SECONDS = 240
-ENTRANCES_SECONDS = 60
+ENDPOINTS_SECONDS = 60
 HEALTH_SECONDS = 120
 
 
@@ -28,17 +28,17 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    marks = partial(replay_progress.marks, cluster.topology)
+    marks = partial(replay_progress.markers, cluster.topology)
     wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 
-def wait_replicas(cluster: Cluster, tell: Callable[[str], None] = lambda _: None) -> None:
+def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:
     """Wait until every replica streams, one of them synchronously; report their progress."""
     patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
 
     def missing() -> str | None:
         found = _unready(patroni)
-        tell(found or "")
+        report(found or "")
         return found
 
     copying.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
@@ -65,10 +65,10 @@ def wait_settled(cluster: Cluster) -> None:
     """Wait until a primary serves, the replicas stream, and every endpoint leads to them."""
     wait_primary(cluster)
     wait_replicas(cluster)
-    wait_entrances(cluster)
+    wait_endpoints(cluster)
 
 
-def wait_entrances(cluster: Cluster) -> None:
+def wait_endpoints(cluster: Cluster) -> None:
     """Wait until a row written through each read-write endpoint can be read through the others."""
 
     def missing() -> str | None:
@@ -78,7 +78,7 @@ def wait_entrances(cluster: Cluster) -> None:
             return str(error).strip().splitlines()[0]
         return None
 
-    wait_until(missing, "Écriture puis lecture", ENTRANCES_SECONDS, "Voir « invoke status ».")
+    wait_until(missing, "Écriture puis lecture", ENDPOINTS_SECONDS, "Voir « invoke status ».")
 
 
 def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:

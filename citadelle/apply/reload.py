@@ -24,10 +24,10 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.topology.roles import Container, Role
 
-AT_ONCE = 4
+WORKERS = 4
 # Patroni handles a signal between two HA loops, which are at most PATRONI_LOOP_WAIT seconds apart.
 SECONDS, POLL_SECONDS = 120, 0.1
-PLACE = "/etc/citadelle"
+CONFIG_DIRECTORY = "/etc/citadelle"
 # The errors that PostgreSQL finds in its configuration files (manual, 52.7 and 52.10).
 ERRORS = """
 SELECT 'pg_hba.conf, ligne ' || line_number || ' : ' || error FROM pg_hba_file_rules
@@ -55,7 +55,9 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
             are still reloaded.
     """
     known = {container.name: container for container in cluster.topology.containers}
-    there = delivery.listing(cluster, containers.look(cluster)[0], [one.target for one in actions])
+    there = delivery.listing(
+        cluster, containers.observe(cluster)[0], [one.target for one in actions]
+    )
     # Reload the packet filters first: the old rules may block the checks of the other containers.
     first = [one for one in actions if one.target in cluster.topology.pause_containers]
     done: dict[str, float] = {}
@@ -65,7 +67,7 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
         if reload := RELOADS.get(container.role):
             reload(cluster, container, action.files)
         if any(map(reloadable.is_leaf, action.files)):
-            missing = partial(served_certificates.outdated, cluster, container)
+            missing = partial(served_certificates.outdated_listener, cluster, container)
             advice = f"Voir « invoke logs --node {container.name} », puis relancez."
             wait_until(missing, "Nouveau certificat", SECONDS, advice, poll=POLL_SECONDS)
         files = there[container.name]
@@ -73,13 +75,13 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
 
     try:
         for batch in (first, [action for action in actions if action not in first]):
-            with ThreadPoolExecutor(AT_ONCE) as pool:
+            with ThreadPoolExecutor(WORKERS) as pool:
                 list(pool.map(one, batch))
     finally:
         applied.note_reloaded(cluster, done)
 
 
-def wait_shared(cluster: Cluster) -> None:
+def wait_dynamic_configuration(cluster: Cluster) -> None:
     """Wait until each Patroni has applied the dynamic parameters that need no restart."""
     wanted = desired.of(cluster)
 
@@ -92,7 +94,7 @@ def wait_shared(cluster: Cluster) -> None:
 
 def _postgresql(cluster: Cluster, container: Container, files: Collection[str]) -> None:
     if "tls/rest-server.crt" in files:
-        hang_up(cluster, container)
+        send_sighup(cluster, container)
     ask = partial(postgres.run_sql, cluster.topology, container.name)
     if wrong := ask(ERRORS).strip():
         raise CitadelleError(
@@ -108,7 +110,7 @@ def _postgresql(cluster: Cluster, container: Container, files: Collection[str]) 
     wait_until(missing, f"Configuration de {container.name}", SECONDS, poll=POLL_SECONDS)
 
 
-def hang_up(cluster: Cluster, container: Container, _files: Collection[str] = ()) -> None:
+def send_sighup(cluster: Cluster, container: Container, _files: Collection[str] = ()) -> None:
     """Send SIGHUP to a container's first process."""
     # Not with `docker kill`: after any signal, the engine no longer restarts the container.
     engine.execute(cluster.topology.container(container.name), "sh", "-c", "kill -HUP 1")
@@ -116,12 +118,12 @@ def hang_up(cluster: Cluster, container: Container, _files: Collection[str] = ()
 
 def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> None:
     """Replace certificates through the runtime API: a new process would end the open sessions."""
-    paths = [f"{PLACE}/{path}" for path in files]
+    paths = [f"{CONFIG_DIRECTORY}/{path}" for path in files]
     name = cluster.topology.container(container.name)
-    said = engine.execute(name, "sh", "-c", SET_CERTIFICATE, "sh", *paths)
-    if said.count("Success!") != len(paths):
+    output = engine.execute(name, "sh", "-c", SET_CERTIFICATE, "sh", *paths)
+    if output.count("Success!") != len(paths):
         raise CitadelleError(
-            f"{container.name} refuse ses certificats ({' '.join(said.split())}) : "
+            f"{container.name} refuse ses certificats ({' '.join(output.split())}) : "
             f"« invoke roll --node {container.node} » le redémarre avec eux."
         )
 
@@ -130,10 +132,10 @@ def reconnect(cluster: Cluster) -> None:
     """Have the poolers replace each server connection once it is free, to get the new settings."""
     for pooler in cluster.pgbouncer:
         with suppress(CitadelleError):  # a pooler that is down has no connection
-            order_pooler(cluster, pooler, "RECONNECT")
+            send_pooler_command(cluster, pooler, "RECONNECT")
 
 
-def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
+def send_pooler_command(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
     """Send a console command to a pooler through its Unix socket, which needs no password."""
     port = f"--port={cluster.settings.pgbouncer_port}"
     way = (
@@ -148,34 +150,34 @@ def order_pooler(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
 
 
 def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
-    order_pooler(cluster, container.name)
+    send_pooler_command(cluster, container.name)
     entries = pools.entries(cluster.topology)
     wanted = {one.name: (one.port, one.most, one.session) for one in entries}
-    with pgbouncer.opened(cluster, container.name) as connection:
-        if pgbouncer.served(connection) != wanted:
+    with pgbouncer.closing_console(cluster, container.name) as connection:
+        if pgbouncer.served_databases(connection) != wanted:
             raise CitadelleError(
                 f"{container.name} n'a pas pris databases.ini : « invoke logs --node "
                 f"{container.name} » dit pourquoi."
             )
 
 
-def filters(cluster: Cluster, holders: Collection[str]) -> None:
+def load_filters(cluster: Cluster, pause_containers: Collection[str]) -> None:
     """Load the packet filters of these pods; each load is atomic, so no packet goes unfiltered."""
 
     def load(name: str) -> None:
-        path = f"{PLACE}/{reloadable.FILTER}"
+        path = f"{CONFIG_DIRECTORY}/{reloadable.FILTER}"
         engine.execute(cluster.topology.container(name), "nft", "--file", path)
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        list(pool.map(load, holders))
+    with ThreadPoolExecutor(WORKERS) as pool:
+        list(pool.map(load, pause_containers))
 
 
 def _filter(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
-    filters(cluster, [container.name])
+    load_filters(cluster, [container.name])
 
 
 def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) -> None:
-    rules = [f"{PLACE}/{path}" for path in reloadable.FILES[Role.WATCH] if path in files]
+    rules = [f"{CONFIG_DIRECTORY}/{path}" for path in reloadable.FILES[Role.WATCH] if path in files]
     if not rules:
         return
     name, prometheus = cluster.topology.container(container.name), Prometheus(cluster)
@@ -186,13 +188,13 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
         return None if answer.is_error else answer.json()["data"]
 
     def missing() -> str | None:
-        said = state()
-        loaded = said and datetime.fromisoformat(said["lastConfigTime"]).timestamp() >= written
-        return None if said and loaded and said["reloadConfigSuccess"] else "anciennes règles"
+        output = state()
+        loaded = output and datetime.fromisoformat(output["lastConfigTime"]).timestamp() >= written
+        return None if output and loaded and output["reloadConfigSuccess"] else "anciennes règles"
 
     # A Prometheus that is still starting would be killed by the signal.
     wait_until(lambda: None if state() else "démarre", container.name, SECONDS, poll=POLL_SECONDS)
-    hang_up(cluster, container)
+    send_sighup(cluster, container)
     wait_until(missing, f"Règles de {container.name}", SECONDS, poll=POLL_SECONDS)
 
 
@@ -204,7 +206,7 @@ RELOADS: dict[Role, Callable[[Cluster, Container, Collection[str]], None]] = {
     Role.PGBOUNCER: _pooler,
     Role.HOLDER: _filter,
     Role.GUARD: _filter,
-    Role.AGENT: hang_up,
-    Role.BACKUP: hang_up,
+    Role.AGENT: send_sighup,
+    Role.BACKUP: send_sighup,
     Role.WATCH: _prometheus,
 }

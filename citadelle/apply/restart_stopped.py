@@ -30,17 +30,19 @@ def start(cluster: Cluster, steps: Steps) -> list[str]:
         CitadelleError: if there is no container at all. Also if containers do not start or are not
             healthy in time, or machines do not answer; the other containers are then running.
     """
-    found, silent = containers.look(cluster)
+    found, silent = containers.observe(cluster)
     if not found:
         raise CitadelleError("Aucun conteneur à relancer : « invoke up » crée le cluster.")
-    left = containers.unstarted(cluster.topology, found)
-    refused = {name: said for name in left if (said := _refusal(cluster.topology, name, steps))}
-    problems = [f"{name} ne part pas : {said}" for name, said in refused.items()]
+    left = containers.failed_to_start(cluster.topology, found)
+    refused = {
+        name: output for name in left if (output := _try_start(cluster.topology, name, steps))
+    }
+    problems = [f"{name} ne part pas : {output}" for name, output in refused.items()]
     if started := [name for name in left if name not in refused]:
         # The exporter exits when PgBouncer is down, and the engine waits up to a minute to retry.
         nodes = {c.node for c in cluster.topology.containers if c.name in started}
         beside = (c.name for c in cluster.topology.containers if c.node in nodes)
-        states = containers.words(cluster.topology, found, silent)
+        states = containers.states(cluster.topology, found, silent)
         retried = [name for name in beside if states[name] == "restarting"]
         problems += unhealthy(cluster, [*started, *retried], steps)
     problems += [f"{reason} : rien n'y a été relancé." for reason in silent.values()]
@@ -48,10 +50,10 @@ def start(cluster: Cluster, steps: Steps) -> list[str]:
         raise CitadelleError("\n".join(problems))
     if not left:
         console.print("Rien à relancer : Docker n'a échoué sur aucun conteneur.")
-    return containers.stopped(cluster.topology, containers.look(cluster)[0])
+    return containers.stopped(cluster.topology, containers.observe(cluster)[0])
 
 
-def _refusal(topology: Topology, name: str, steps: Steps) -> str:
+def _try_start(topology: Topology, name: str, steps: Steps) -> str:
     """Start one container; return the engine's error message, or an empty string."""
     try:
         with steps.step(f"{name} : démarrage"):

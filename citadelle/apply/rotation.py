@@ -17,7 +17,7 @@ from citadelle.apply import applied, executor, readiness, reload
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
-from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
@@ -35,7 +35,7 @@ from citadelle.pki import overlap
 from citadelle.pki.overlap import Stage
 
 # The planes that are trusted outside the cluster, each with who trusts it (in French).
-OUTSIDE = {
+EXTERNAL_PLANES = {
     "server": "les applications (sslrootcert)",
     "admin": "ce qui lit les pages de HAProxy et de la supervision",
     "syslog": "votre collecteur et vos relais d'alertes, s'ils ont nos certificats",
@@ -58,7 +58,9 @@ ADVANCE = {
 }
 
 
-def authorities(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
+def rotate_authorities(
+    cluster: Cluster, planes: Collection[str], operation: OperationContext
+) -> None:
     """Replace the certificate authorities of these planes.
 
     An internal plane goes through every stage. An external plane advances by one stage, because
@@ -69,63 +71,64 @@ def authorities(cluster: Cluster, planes: Collection[str], roll: OperationContex
     # Finish an interrupted stage first: every node must have it before the next one begins.
     # External planes then stop there, since outside parties have not been given that stage yet.
     if planner.make(cluster).actions:
-        _apply(cluster, roll)
-        planes = [plane for plane in planes if plane not in OUTSIDE]
-    _advance(cluster, planes, roll)
+        _apply(cluster, operation)
+        planes = [plane for plane in planes if plane not in EXTERNAL_PLANES]
+    _advance(cluster, planes, operation)
 
 
-def _apply(cluster: Cluster, roll: OperationContext) -> None:
+def _apply(cluster: Cluster, operation: OperationContext) -> None:
     """Apply the files now on disk to the cluster, node by node, with the operation's options."""
-    executor.run(replace(roll, cluster=cluster))
+    executor.run(replace(operation, cluster=cluster))
 
 
-def _advance(cluster: Cluster, planes: Collection[str], roll: OperationContext) -> None:
+def _advance(cluster: Cluster, planes: Collection[str], operation: OperationContext) -> None:
     """Advance each external plane by one stage, and each internal plane to the end."""
     while planes:
         for plane in planes:
             ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
-        _apply(cluster, roll)
+        _apply(cluster, operation)
         planes = [
             plane
             for plane in planes
-            if plane not in OUTSIDE and overlap.stage(cluster.home, plane) is not Stage.ALONE
+            if plane not in EXTERNAL_PLANES
+            and overlap.stage(cluster.home, plane) is not Stage.ALONE
         ]
 
 
-def everything(cluster: Cluster, roll: OperationContext) -> None:
+def rotate_everything(cluster: Cluster, operation: OperationContext) -> None:
     """Rotate the internal passwords and CAs, and every certificate, in three rolling passes.
 
     The first pass brings the new passwords, certificates and CAs at once: nodes that have them work
     with nodes that do not.
     """
-    _change_passwords(cluster, roll)
+    _change_passwords(cluster, operation)
     cluster = Cluster.load(cluster.home)
-    planes = [plane for plane in PLANES if plane not in OUTSIDE]
+    planes = [plane for plane in PLANES if plane not in EXTERNAL_PLANES]
     for plane in planes:
         overlap.finish(cluster, plane)
     pki.renew(cluster)
-    _advance(cluster, planes, roll)
+    _advance(cluster, planes, operation)
 
 
-def certificates(cluster: Cluster, roll: OperationContext) -> None:
+def rotate_certificates(cluster: Cluster, operation: OperationContext) -> None:
     """Reissue every certificate with a new key."""
     pki.renew(cluster)
-    _apply(cluster, roll)
+    _apply(cluster, operation)
 
 
-def passwords(cluster: Cluster, roll: OperationContext) -> None:
+def rotate_passwords(cluster: Cluster, operation: OperationContext) -> None:
     """Rotate every internal password; pooled clients wait for a second or two."""
-    _change_passwords(cluster, roll)
+    _change_passwords(cluster, operation)
     # The other processes of Patroni's container only read the passwords when they start.
-    _apply(Cluster.load(cluster.home), roll)
+    _apply(Cluster.load(cluster.home), operation)
 
 
-def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
+def _change_passwords(cluster: Cluster, operation: OperationContext) -> None:
     """Switch every component to new passwords; some processes keep the old file until a restart.
 
     From the etcd step on, .env has the new passwords, so `up` could also finish, with an outage.
     """
-    old, new = _renewed(cluster, roll)
+    old, new = _renewed(cluster, operation)
     steps, image = Steps(), images.name(new.topology, "pod")
     poolers = [c for c in new.topology.consumers if c.role is Role.PGBOUNCER]
     with steps.step("etcd"):
@@ -139,12 +142,14 @@ def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
         _reload_patroni(new)
         # From now on, every replica has the new passwords.
         _change_roles(new, accounts.PATRONI_ROLES)
-    if any(_opens(new, pooler) for pooler in new.pgbouncer):
+    if any(_pooler_accepts_password(new, pooler) for pooler in new.pgbouncer):
         # A previous run was interrupted after the poolers' role changed: update all poolers now.
         delivery.deliver(new, image, poolers)
         _reload_poolers(new)
         old = new
-    pausing = pause.paused(old, steps, seconds=PAUSE_SECONDS, wait=Wait(roll.patience))
+    pausing = pause.paused(
+        old, steps, seconds=PAUSE_SECONDS, wait=DrainOptions(operation.drain_timeout)
+    )
     with pausing as held, steps.step("PgBouncer"):
         # Deliver first: if a machine dies now, the old password still works everywhere.
         delivery.deliver(new, image, poolers)
@@ -157,17 +162,17 @@ def _change_passwords(cluster: Cluster, roll: OperationContext) -> None:
     new.home.rotation.unlink()
 
 
-def _renewed(cluster: Cluster, roll: OperationContext) -> tuple[Cluster, Cluster]:
+def _renewed(cluster: Cluster, operation: OperationContext) -> tuple[Cluster, Cluster]:
     """Save the old passwords, generate new ones, and return the cluster with each set."""
     kept = cluster.home.rotation
     if not kept.exists():
         # Apply any pending change first; otherwise it would be delivered with the passwords.
-        _apply(cluster, roll)
+        _apply(cluster, operation)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
         files.replace(kept, compose.env_file(known).encode(), 0o600)
     before, cluster = compose.read_env(kept), Cluster.load(cluster.home)
     if before["ETCD_ROOT_PASSWORD"] == cluster.settings.etcd_root_password.reveal():
-        env.change(cluster.home, {name: env.draw() for name in PASSWORDS})
+        env.change(cluster.home, {name: env.generate_secret() for name in PASSWORDS})
     secrets = {name.lower(): Secret(value) for name, value in before.items()}
     return cluster.with_settings(**secrets), Cluster.load(cluster.home)
 
@@ -177,15 +182,18 @@ def _reload_patroni(new: Cluster) -> None:
     patroni = Patroni(new)
     for container in new.topology.containers:
         if container.role is Role.PG:
-            reload.hang_up(new, container)
+            reload.send_sighup(new, container)
 
     def missing() -> str | None:
-        return ", ".join(node for node in new.pg if not _obeys(patroni, node)) or None
+        return (
+            ", ".join(node for node in new.pg if not _patroni_accepts_password(patroni, node))
+            or None
+        )
 
     wait_until(missing, "Patroni", RELOAD_SECONDS, "Relancez la même commande.")
 
 
-def _obeys(patroni: Patroni, node: str) -> bool:
+def _patroni_accepts_password(patroni: Patroni, node: str) -> bool:
     """Tell whether a node accepts the API password, by cancelling a restart that is not planned."""
     try:
         answer = patroni.request(node, "DELETE", "/restart", auth=patroni.auth)
@@ -201,10 +209,10 @@ def _change_roles(new: Cluster, prefixes: Sequence[str]) -> None:
 
 def _reload_poolers(cluster: Cluster) -> None:
     for pooler in cluster.pgbouncer:
-        reload.order_pooler(cluster, pooler)
+        reload.send_pooler_command(cluster, pooler)
 
 
-def _opens(cluster: Cluster, pooler: str) -> bool:
+def _pooler_accepts_password(cluster: Cluster, pooler: str) -> bool:
     """Tell whether a pooler's admin console accepts the password of .env."""
     try:
         pgbouncer.console(cluster, pooler).close()

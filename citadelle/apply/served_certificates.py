@@ -20,7 +20,7 @@ from citadelle.pki.site import folder
 ON_LOOPBACK = "import ssl, sys; print(ssl.get_server_certificate(('127.0.0.1', sys.argv[1])))"
 
 
-def outdated(cluster: Cluster, container: Container) -> str | None:
+def outdated_listener(cluster: Cluster, container: Container) -> str | None:
     """Name, in French, a listener that does not present its certificate of build/pki, if any."""
     specs = {(spec.plane, spec.name): spec for spec in certificates(cluster.topology)}
     try:
@@ -39,7 +39,9 @@ def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, s
     for listener in LISTENERS:
         if listener.guard is container.role and node in topology.of(listener.kind):
             port = getattr(cluster.settings, listener.port.lower())
-            shown = _shown(topology.inside(node, listener.network), port, listener.protocol)
+            shown = _peer_certificate(
+                topology.inside(node, listener.network), port, listener.protocol
+            )
             yield port, listener.server_plane, node, shown
     # A loopback listener is queried from a container of its pod that has Python.
     inner = {
@@ -48,11 +50,13 @@ def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, s
     }
     if container.role in inner:
         beside, port, plane = inner[container.role]
-        said = engine.execute(topology.container(beside), "python3", "-Ic", ON_LOOPBACK, str(port))
-        yield port, plane, f"loopback.{node}", ssl.PEM_cert_to_DER_cert(said.strip())
+        output = engine.execute(
+            topology.container(beside), "python3", "-Ic", ON_LOOPBACK, str(port)
+        )
+        yield port, plane, f"loopback.{node}", ssl.PEM_cert_to_DER_cert(output.strip())
 
 
-def _shown(address: str, port: int, protocol: Protocol) -> bytes:
+def _peer_certificate(address: str, port: int, protocol: Protocol) -> bytes:
     # No verification, so that an expired certificate can be read: no data is sent, and the caller
     # compares the certificate byte for byte.
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

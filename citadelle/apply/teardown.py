@@ -35,7 +35,7 @@ def down(cluster: Cluster) -> None:
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
     for names in filter(None, (postgres, *_batches(present))):
         engine.containers.stop(*names)
-    keeper.hold_everywhere(cluster, stopping=True)
+    keeper.protect_everywhere(cluster, stopping=True)
     engine.containers.remove(*present)
     networks = owned(cluster, "network")
     # A network that another container has joined stays, as with `docker compose down`.
@@ -44,7 +44,7 @@ def down(cluster: Cluster) -> None:
             engine.networks.remove(*unused)
 
 
-def release_address(names: Iterable[str]) -> None:
+def release_vip(names: Iterable[str]) -> None:
     """Stop the keepalived containers among these: a killed one leaves its rules on the machine."""
     if found := [name for name in names if name.endswith("-vip")]:
         with suppress(CitadelleError):  # the removal that follows reports the error
@@ -77,7 +77,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
         if kind == "volume":
             _release(cluster, ca, machines)
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
-        release_address(known if kind == "container" else ())
+        release_vip(known if kind == "container" else ())
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
             with suppress(CitadelleError):
                 engine.remove(kind, *batch)
@@ -104,13 +104,13 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
 def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
     """Unprotect the volumes, and delete the files that the engine leaves on dedicated disks."""
     for machine in machines:
-        if keepers := keeper.found(cluster, ca, [machine]):
+        if keepers := keeper.find(cluster, ca, [machine]):
             with suppress(CitadelleError):  # the volumes that stay are named afterwards
                 engine.containers.remove(*keepers)
         store = Store(cluster, ca, machine)
-        for volume, place in store.places().items():
-            if place and not store.users(volume):
-                store.erase(volume, place)
+        for volume, location in store.locations().items():
+            if location and not store.users(volume):
+                store.erase(volume, location)
 
 
 def remove_images(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> list[str]:

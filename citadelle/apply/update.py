@@ -16,12 +16,12 @@ from citadelle.base.progress import Steps, console, table
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
-from citadelle.deploy.packages import Newer, Package
+from citadelle.deploy.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.machine import HERE, Machine
 
 # The installed packages, by image name.
-Held = Mapping[str, Sequence[Package]]
+PackagesByImage = Mapping[str, Sequence[Package]]
 # A line of pip's lock file, such as « patroni==4.1.5 \ ».
 _LOCKED = re.compile(r"^([\w.-]+)==(\S+)", re.MULTILINE)
 # Unnamed build stages are kept for this long, because they speed up the next cluster's build.
@@ -34,7 +34,7 @@ class AvailableUpdates:
     """What an update would change."""
 
     # For each package update, the images in use that have the older version.
-    changes: Mapping[Newer, Sequence[str]]
+    changes: Mapping[Update, Sequence[str]]
     # The images must be rebuilt: Debian has newer packages, or this project's files have changed.
     outdated: bool
     # Some containers do not run the images that are ready for them.
@@ -44,13 +44,13 @@ class AvailableUpdates:
         return self.outdated or self.behind
 
 
-def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
+def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     """Compare the running images with those that are ready, and those with Debian's packages.
 
     Raises:
         CitadelleError: if Debian does not answer and no bundle has brought other images.
     """
-    image_build.take_running(cluster, steps)
+    image_build.fetch_running(cluster, steps)
     running, ready = _running(cluster), images.ready(cluster.topology)
     behind = bool(ready) and not _tags(running) <= _tags(ready.values())
     best = ready or {_stage(image): image for image in sorted(running)}
@@ -61,7 +61,7 @@ def look(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     if running and ready and not (newer or behind):
         # Ask every machine: each image store has its own identifier for the same image.
         used = containers.images(cluster.topology, containers.inspected(cluster))
-        freshness.confirm(cluster.home, used)
+        freshness.confirm_up_to_date(cluster.home, used)
     found = changes(running if behind else best.values(), best, held, newer)
     return AvailableUpdates(found, outdated=bool(newer) or not ready, behind=behind)
 
@@ -83,12 +83,14 @@ def _stage(image: str) -> str:
     return image.partition("/")[2].partition(":")[0]
 
 
-def _newer(best: Mapping[str, str], held: Held, *, alone: bool) -> set[Newer]:
+def _newer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> set[Update]:
     """Ask Debian for newer packages; a failure only raises if Debian is the ``alone`` source."""
     if not best:
         return set()
     try:
-        return packages.newer(best["etcd"], (p for image in best.values() for p in held[image]))
+        return packages.find_updates(
+            best["etcd"], (p for image in best.values() for p in held[image])
+        )
     except CitadelleError:
         if alone:
             raise
@@ -96,8 +98,8 @@ def _newer(best: Mapping[str, str], held: Held, *, alone: bool) -> set[Newer]:
 
 
 def changes(
-    used: Iterable[str], best: Mapping[str, str], held: Held, newer: Iterable[Newer]
-) -> dict[Newer, list[str]]:
+    used: Iterable[str], best: Mapping[str, str], held: PackagesByImage, newer: Iterable[Update]
+) -> dict[Update, list[str]]:
     """Return the packages that differ between the images in use and the next ones to be built.
 
     The versions of Patroni's wheels come from this project's lock file. Whether a change is a
@@ -106,58 +108,58 @@ def changes(
     offered = {(one.name, one.installed): one for one in newer}
     text = images.LOCK.read_text(encoding="utf-8")
     locked = {canonicalize_name(name): version for name, version in _LOCKED.findall(text)}
-    found: dict[Newer, list[str]] = {}
+    found: dict[Update, list[str]] = {}
     for image in sorted(used):
         following = {(one.kind, one.name): one.version for one in held[best[_stage(image)]]}
         for one in held[image]:
             version = following.get((one.kind, one.name), one.version)
             if one.kind == "pypi":
                 version = locked.get(canonicalize_name(one.name), version)
-            offer = offered.get((one.name, version)) or Newer(one.name, "", version, None)
+            offer = offered.get((one.name, version)) or Update(one.name, "", version, None)
             if offer.available != one.version:
-                row = Newer(one.name, one.version, offer.available, offer.security)
+                row = Update(one.name, one.version, offer.available, offer.security)
                 found.setdefault(row, []).append(_stage(image))
     return found
 
 
-def show(news: AvailableUpdates) -> None:
+def show(updates: AvailableUpdates) -> None:
     """Print the available updates and a summary."""
-    if news.changes:
+    if updates.changes:
         grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
-        for one, stages in sorted(news.changes.items(), key=lambda row: row[0].name):
+        for one, stages in sorted(updates.changes.items(), key=lambda row: row[0].name):
             where = "toutes" if len(set(stages)) == len(images.STAGES) else ", ".join(stages)
             security = _SECURITY[one.security]
             grid.add_row(one.name, one.installed, one.available, security, where)
-        if any(one.security is None for one in news.changes):
+        if any(one.security is None for one in updates.changes):
             grid.caption = "« ? » : ni un bundle ni le verrou de Patroni ne le disent."
         console.print(grid)
-        security_fixes = sum(one.security is True for one in news.changes)
-        packages = quantity(len(news.changes), "paquet")
+        security_fixes = sum(one.security is True for one in updates.changes)
+        packages = quantity(len(updates.changes), "paquet")
         console.print(f"{packages} à changer, dont {security_fixes} pour une faille connue.")
-    elif news:
+    elif updates:
         console.print("Les fichiers des images ont changé dans le projet, pas leurs paquets.")
     else:
         console.print("Images à jour : Debian n'a rien de plus récent.")
 
 
-def run(roll: OperationContext, news: AvailableUpdates) -> None:
+def run(operation: OperationContext, updates: AvailableUpdates) -> None:
     """Rebuild the images if needed, then replace the nodes one by one.
 
     Raises:
         CitadelleError: with nothing replaced if the cluster is not healthy or an image cannot be
             built; with the remaining nodes untouched if a node does not come back.
     """
-    cluster, steps = roll.cluster, roll.steps
+    cluster, steps = operation.cluster, operation.steps
     runs = bool(_running(cluster))
     if runs:
-        executor.rolling_only(executor.prepare(cluster))
-    if news.outdated:
+        executor.require_rolling(executor.prepare(cluster))
+    if updates.outdated:
         image_build.renew(cluster, steps)
     if not runs:
         console.print("Images prêtes : « invoke up » démarrera le cluster avec elles.")
         return
-    executor.run(roll)
-    roll.show()
+    executor.run(operation)
+    operation.show()
     if removed := remove_old(cluster):
         console.print(f"Anciennes images supprimées : {', '.join(removed)}.")
 
@@ -168,7 +170,7 @@ def remove_old(cluster: Cluster) -> list[str]:
     for machine in elsewhere:
         engine.images.remove(*_old(cluster, machine))
     old = _old(cluster, HERE)
-    removed = [*old, *bundled.before(old)]
+    removed = [*old, *bundled.earlier_bundle_images(old)]
     engine.images.remove(*removed)
     # A builder without BuildKit leaves the stage that installs Patroni, under no name.
     engine.images.prune("stage", _UNNAMED_HOURS)

@@ -11,10 +11,10 @@ from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
 
 # A VRRP election takes two seconds, and a busy machine needs ten to start a container.
-SECONDS = 60
+VIP_SECONDS = 60
 
 
-def wait(cluster: Cluster, steps: Steps) -> None:
+def wait_vip(cluster: Cluster, steps: Steps) -> None:
     """Wait until a write through the virtual IP address succeeds, if the cluster has one."""
     topology = cluster.topology
     if not topology.vip:
@@ -33,4 +33,4 @@ def wait(cluster: Cluster, steps: Steps) -> None:
 
     advice = "Ce poste doit la joindre comme une application : voir docs/adresse-unique.md."
     with steps.step(f"Écriture par l'adresse virtuelle {topology.vip}"):
-        wait_until(missing, "Adresse virtuelle", SECONDS, advice)
+        wait_until(missing, "Adresse virtuelle", VIP_SECONDS, advice)

@@ -25,7 +25,7 @@ T = TypeVar("T")
 SHOWN_FAULTS = 5
 
 
-def once(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Cluster, P], T]:
+def cached(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Cluster, P], T]:
     """Cache a function's results on its Cluster argument, so that a new audit reads again.
 
     The results are stored in the object itself, as with ``functools.cached_property``.
@@ -48,7 +48,7 @@ def fresh(cluster: Cluster) -> Cluster:
     return replace(cluster)
 
 
-def judged(faults: Iterable[str], good: str, command: str) -> Finding:
+def conclude(faults: Iterable[str], good: str, command: str) -> Finding:
     """Return a finding that lists the faults, or that says ``good`` if there are none."""
     found = list(faults)
     more = len(found) - SHOWN_FAULTS
@@ -56,7 +56,7 @@ def judged(faults: Iterable[str], good: str, command: str) -> Finding:
     return Finding(not found, "\n".join(found) or good, command)
 
 
-def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
+def on_each(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
     """Return the faults of each node, prefixed with its name.
 
     Raises:
@@ -73,7 +73,7 @@ def everywhere(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> 
     return found
 
 
-@once
+@cached
 def inside(cluster: Cluster, name: str, *argv: str) -> str:
     """Run a read-only command in a container; raise CitadelleError if it fails."""
     return engine.execute(cluster.topology.container(name), *argv)
@@ -91,7 +91,7 @@ def _quoted(word: str) -> str:
     return shlex.quote(word)
 
 
-@once
+@cached
 def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> tuple[str, ...]:
     """Run a query as superuser on a node's socket; return its rows, with ``|`` between columns."""
     silent = vars(cluster).setdefault("silent", set())
@@ -112,7 +112,7 @@ def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgr
     return inside_command(cluster, node, *argv, f"--command={query}")
 
 
-@once
+@cached
 def parameters(cluster: Cluster, node: str) -> Mapping[str, str]:
     """Return every effective setting of a node, in PostgreSQL's own unit."""
     rows = sql(cluster, node, "SELECT name || '=' || setting FROM pg_settings;")
@@ -126,7 +126,7 @@ def parameters_command(cluster: Cluster, names: Iterable[str]) -> str:
     return sql_command(cluster, cluster.pg[0], query)
 
 
-@once
+@cached
 def leader(cluster: Cluster) -> str:
     """Return the name of the primary; raise CitadelleError if there is none."""
     found = Patroni(cluster).leader()
@@ -135,8 +135,8 @@ def leader(cluster: Cluster) -> str:
     return found
 
 
-@once
-def answer(cluster: Cluster, node: str, path: str) -> Any:  # noqa: ANN401  # JSON
+@cached
+def patroni_get(cluster: Cluster, node: str, path: str) -> Any:  # noqa: ANN401  # JSON
     """Return the JSON of a GET to a node's Patroni API; raise CitadelleError if it fails."""
     try:
         return Patroni(cluster).request(node, "GET", path).json()

@@ -91,7 +91,7 @@ def run(cluster: Cluster) -> Report:
     cluster, steps = fresh(cluster), Steps()
     verdicts = _verdicts(cluster, deviations, now.date(), steps)
     with steps.step("Versions"):
-        found = versions.all_said(cluster)
+        found = versions.all_reported(cluster)
     return report(cluster.topology, verdicts, found, deviations, now)
 
 
@@ -104,7 +104,7 @@ def _verdicts(
     """
 
     def area(name: str, controls: Sequence[Control]) -> list[Verdict]:
-        return [judge(name, control, cluster, deviations, today) for control in controls]
+        return [run_control(name, control, cluster, deviations, today) for control in controls]
 
     pool, found = ThreadPoolExecutor(AT_ONCE), list[Verdict]()
     try:
@@ -132,7 +132,7 @@ def report(
     return Report(topology.settings.cluster_name, now, dict(found), tuple(verdicts), stale)
 
 
-def judge(
+def run_control(
     area: str,
     control: Control,
     cluster: Cluster,
@@ -169,7 +169,7 @@ def _verdict(
 def masked(cluster: Cluster, text: str) -> str:
     """Replace the settings' secrets in a text by their names, in case a control leaked one."""
     for name, secret in cluster.settings.secrets().items():
-        for form in passwords.written(secret.reveal()):
+        for form in passwords.escaped_forms(secret.reveal()):
             text = text.replace(form, f"[{name}]")
     return text
 

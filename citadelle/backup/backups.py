@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from rich.table import Table
 
-from citadelle.backup.repository import Repository, shown
+from citadelle.backup.repository import Repository, format_time
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import Steps, printable, table, wait_advancing
@@ -36,7 +36,7 @@ SELECT count(*) FROM pg_ls_archive_statusdir()
 WHERE name ~ '^[0-9A-F]+.ready$' AND left(name, 24) COLLATE "C" <= '{}';
 """
 # This counts the segments that docker/monitor/archive.py has yet to send.
-KEPT = """
+UNARCHIVED = """
 SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS f WHERE f ~ '-';
 """
 # A flush fails after this long without any segment being archived.
@@ -81,9 +81,9 @@ def warnings(
     if not repository.backups:
         yield "aucune sauvegarde, rien ne se restaurerait : « invoke backup »"
         return
-    yield from damage(repository)
-    yield from holes(repository, s)
-    yield from strays(repository, s, repository.backups[-1].start)
+    yield from damage_warnings(repository)
+    yield from gap_warnings(repository, s)
+    yield from stray_timeline_warnings(repository, s, repository.backups[-1].start)
     age = (now - repository.backups[-1].stop).total_seconds()
     longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
     if age > (longest + 1) * DAY:
@@ -102,14 +102,16 @@ def _failures(repository: Repository) -> Iterator[str]:
         )
 
 
-def strays(repository: Repository, s: Settings, since: datetime | None = None) -> Iterator[str]:
+def stray_timeline_warnings(
+    repository: Repository, s: Settings, since: datetime | None = None
+) -> Iterator[str]:
     """Yield, in French, the timelines that were never the cluster's, optionally since a time."""
     if found := repository.branches:
         for number, last in found.strays.items():
             if since is None or last > since:
                 yield (
                     f"le dépôt a une branche étrangère, la timeline {number} (dernier WAL le "
-                    f"{shown(last, s)}), d'un nœud promu sans le verrou du primaire : les "
+                    f"{format_time(last, s)}), d'un nœud promu sans le verrou du primaire : les "
                     f"restaurations suivent la timeline {found.current} (docs/restauration.md)"
                 )
 
@@ -124,7 +126,7 @@ def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator
             )
 
 
-def damage(repository: Repository) -> Iterator[str]:
+def damage_warnings(repository: Repository) -> Iterator[str]:
     """Yield, in French, the backups and the segments that are known to be damaged."""
     advice = " : « invoke backup --kind complète »"
     for one in (one for one in repository.backups if one.damage):
@@ -138,14 +140,14 @@ def damage(repository: Repository) -> Iterator[str]:
         yield f"pgbackrest verify trouve une erreur au dépôt, sans nommer de sauvegarde{advice}"
 
 
-def holes(repository: Repository, s: Settings) -> Iterator[str]:
+def gap_warnings(repository: Repository, s: Settings) -> Iterator[str]:
     """Yield, in French, the periods that WAL gaps make unrestorable, including an ongoing one."""
     spans = repository.spans()
     for before, after in pairwise(spans):
-        hole = f"{shown(before.end, s)} et le {shown(after.start, s)}"
+        hole = f"{format_time(before.end, s)} et le {format_time(after.start, s)}"
         yield f"trou dans les archives : rien ne se restaure entre le {hole}"
     if spans and any(gap["next"] > repository.backups[-1].first for gap in repository.gaps):
-        since = shown(spans[-1].end, s)
+        since = format_time(spans[-1].end, s)
         yield (
             f"trou dans les archives depuis le {since} : rien de plus récent ne "
             "se restaure avant la prochaine sauvegarde (« invoke backup --kind incrémentale »)"
@@ -181,7 +183,7 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
     order = "stanza-create" if known["archived"] is None else "stanza-upgrade"
     if order == "stanza-create" or known["version"] != cluster.settings.pg_major:
         with steps.step("Dépôt des sauvegardes"):
-            pgbackrest.order(cluster.topology, order, seconds=OPEN_SECONDS)
+            pgbackrest.run(cluster.topology, order, seconds=OPEN_SECONDS)
 
 
 def ensure_first(cluster: Cluster, steps: Steps) -> None:
@@ -200,7 +202,7 @@ def take(
         CitadelleError: with pgBackRest's own reason.
     """
     if pgbackrest.outdated(cluster.topology):  # the backup that one takes before an upgrade
-        pgbackrest.order(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
+        pgbackrest.run(cluster.topology, f"--type={kind}", "backup", seconds=7 * DAY)
         return {}
     return _job(cluster, "Sauvegarde", report, kind, *(["attach"] if attach else []))
 
@@ -212,7 +214,7 @@ def verify(cluster: Cluster, report: Callable[[str], None]) -> None:
 
 
 def _job(cluster: Cluster, what: str, report: Callable[[str], None], *words: str) -> jobs.Row:
-    container = pgbackrest.jobs(cluster.topology)
+    container = pgbackrest.jobs_container(cluster.topology)
     with jobs.reports(engine.exec_command(container, *pgbackrest.program("jobs"), *words)) as rows:
         end = jobs.watch(rows, report)
     if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
@@ -234,7 +236,7 @@ def flush(cluster: Cluster) -> str:
     def missing() -> str | None:
         if (left := postgres.run_sql(topology, leader, WAITING.format(segment)).strip()) != "0":
             return f"segments en attente : {left}"
-        kept = postgres.run_sql(topology, leader, KEPT).strip()
+        kept = postgres.run_sql(topology, leader, UNARCHIVED).strip()
         return None if kept == "0" else f"segments de l'ancien primaire à envoyer : {kept}"
 
     advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
@@ -242,23 +244,23 @@ def flush(cluster: Cluster) -> str:
     return segment
 
 
-def dropped(topology: Topology, segment: str) -> Iterator[str]:
+def dropped_segment_warnings(topology: Topology, segment: str) -> Iterator[str]:
     """Yield a warning, in French, if the repository lacks a segment that counts as archived."""
     # Its folder may not exist: nothing printed means that the segment is absent.
     script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
     if not engine.execute(
-        pgbackrest.jobs(topology), "sh", "-c", script, "sh", segment[:16], segment
+        pgbackrest.jobs_container(topology), "sh", "-c", script, "sh", segment[:16], segment
     ):
         yield f"le segment {segment} a été abandonné : le disque du primaire est presque plein"
 
 
-def flush_whole(cluster: Cluster) -> None:
+def flush_and_check(cluster: Cluster) -> None:
     """Run `flush`, and raise CitadelleError if its last segment was dropped instead of archived."""
-    for problem in dropped(cluster.topology, flush(cluster)):
+    for problem in dropped_segment_warnings(cluster.topology, flush(cluster)):
         raise CitadelleError(f"WAL au dépôt : {problem}.")
 
 
-def listed(repository: Repository, settings: Settings) -> Table:
+def as_table(repository: Repository, settings: Settings) -> Table:
     """Return the backups as an 80-column table, with the restorable periods in its caption."""
     sizes = ("Données (Mio)", "Au dépôt (Mio)")
     grid = table("Sauvegardes", "Fin", "Sorte", *sizes, "État", numbers=sizes)
@@ -266,13 +268,13 @@ def listed(repository: Repository, settings: Settings) -> Table:
         good = "[red]pages abîmées[/]" if one.error else "saine"
         good = "[red]abîmée[/]" if one.damage else good
         good = "hors branche" if one.abandoned else good
-        row = (shown(one.stop, settings), NAMES[one.kind])
+        row = (format_time(one.stop, settings), NAMES[one.kind])
         grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
     lines = [
-        f"Restaurable : du {shown(one.start, settings)} au {shown(one.end, settings)}."
+        f"Restaurable : du {format_time(one.start, settings)} au {format_time(one.end, settings)}."
         for one in repository.spans()
     ]
     if repository.verified:
-        lines.append(f"Relues (pgbackrest verify) le {shown(repository.verified, settings)}.")
+        lines.append(f"Relues (pgbackrest verify) le {format_time(repository.verified, settings)}.")
     grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"
     return grid

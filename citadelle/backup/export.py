@@ -17,7 +17,7 @@ from typing import IO, cast
 
 from citadelle.backup import backups, fetch, repository
 from citadelle.backup.export_set import IMAGES, PARTIAL, REPOSITORY, SIGNATURE, ExportSet
-from citadelle.backup.source import PLACE, Source
+from citadelle.backup.source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs, pgbackrest
@@ -28,11 +28,11 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import disk_layout
 
 # This file records the export that a repository was loaded from.
-ORIGIN = f"{PLACE}/backup/export"
+ORIGIN = f"{REPOSITORY_PATH}/backup/export"
 # This prints that record, followed by a file name if WAL has arrived since.
 UNCHANGED = f"""
 [ -e {ORIGIN} ] || exit 0
-cat {ORIGIN} && find {PLACE}/archive -type f -newer {ORIGIN} -print -quit
+cat {ORIGIN} && find {REPOSITORY_PATH}/archive -type f -newer {ORIGIN} -print -quit
 """
 RESUME = "la même commande reprend où elle en était"
 
@@ -49,7 +49,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
     source.prepare(steps)
     if Patroni(cluster).leader():
         with steps.step("Dernier WAL au dépôt"):
-            backups.flush_whole(cluster)
+            backups.flush_and_check(cluster)
     if containers.health(cluster)[f"{source.node}-jobs"] in containers.RUNNING:
         with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)
@@ -59,7 +59,10 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
     if refusal := found.get("refusal"):
         raise CitadelleError(f"Rien n'est exporté : {refusal}. Voir « invoke backup.check ».")
     known = repository.read(found)
-    for problem in (*backups.damage(known), *backups.holes(known, cluster.settings)):
+    for problem in (
+        *backups.damage_warnings(known),
+        *backups.gap_warnings(known, cluster.settings),
+    ):
         console.print(f"[yellow]⚠[/] {plain(problem)}")
     path.mkdir(exist_ok=True)
     # Only the same repository may resume an export, because another one has different keys.
@@ -76,7 +79,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
         work.seal(cluster.settings.backup_key, _counter(total, report))
     done = work.folder.rename(path / f"{cluster.name}-{datetime.now(UTC):%Y%m%d-%H%M%S}")
     os.sync()
-    kept_images.remember(cluster, done)
+    kept_images.record_export(cluster, done)
     return done
 
 
@@ -129,7 +132,7 @@ def load(source: Source, path: Path, steps: Steps) -> None:
     with steps.step("Sauvegardes et WAL de l'export") as report:
         _load_repository(source, found, report)
     writer.run("sh", "-c", f"cat > {ORIGIN}", stdin=identity.encode())
-    fetch.read_back(source)
+    fetch.show_restorable(source)
 
 
 def load_images(cluster: Cluster, path: Path, steps: Steps) -> None:
@@ -157,14 +160,16 @@ def load_images(cluster: Cluster, path: Path, steps: Steps) -> None:
 def _load_repository(source: Source, found: ExportSet, report: Callable[[str], None]) -> None:
     """Send the files as one tar stream, with backup.info last, after all others are verified."""
     files = [file for file in found.files.values() if file.name.startswith(REPOSITORY)]
-    listing = ("find", PLACE, "-type", "f", "-printf", f"{REPOSITORY}%P %s %Ts\\n")
+    listing = ("find", REPOSITORY_PATH, "-type", "f", "-printf", f"{REPOSITORY}%P %s %Ts\\n")
     present = {*source.writer().run(*listing).splitlines()}
     files = [one for one in files if f"{one.name} {one.size} {int(one.date)}" not in present]
     total = sum(file.size for file in files)
-    free = int(source.writer().run("df", "--output=avail", "-B1", f"{PLACE}/backup").split()[-1])
+    free = int(
+        source.writer().run("df", "--output=avail", "-B1", f"{REPOSITORY_PATH}/backup").split()[-1]
+    )
     _refuse_full(source.node, free, total)
     count = _counter(total, report)
-    script = f"umask 027; exec tar --extract --directory={PLACE}"
+    script = f"umask 027; exec tar --extract --directory={REPOSITORY_PATH}"
     with _piped(*source.writer().command("sh", "-c", script, stdin=True)) as (stream, _):
         for file in sorted(files, key=lambda one: one.name.endswith("/backup.info")):
             member = tarfile.TarInfo(file.name.removeprefix(REPOSITORY))
@@ -200,6 +205,6 @@ def _counter(total: int, report: Callable[[str], None]) -> Callable[[int], None]
     def count(size: int) -> None:
         nonlocal done
         done += size
-        report(jobs.shown(done, total, done, time.monotonic() - start))
+        report(jobs.format_progress(done, total, done, time.monotonic() - start))
 
     return count

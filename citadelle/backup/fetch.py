@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
-from citadelle.backup.source import PLACE, Source
+from citadelle.backup.source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, jobs, programs
@@ -18,7 +18,7 @@ from citadelle.model.network import dns_names
 from citadelle.model.topology.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
-PROGRAM = (*programs.command("backup/mirror.py"), "fetch")
+PROGRAM = (*programs.program_command("backup/mirror.py"), "fetch")
 
 
 class UnusableError(CitadelleError):
@@ -55,7 +55,7 @@ def run(
             f"« docker rm --force {container} » l'arrête."
         )
     with steps.step("Copie rendue par le second dépôt") as report:
-        with jobs.logged(container, follow=True) as rows:
+        with jobs.log_reports(container, follow=True) as rows:
             end = jobs.watch(rows, report)
         if end or not engine.containers.get(container).running:
             engine.containers.remove(container)
@@ -64,10 +64,10 @@ def run(
         ):
             raise CitadelleError(f"Copie impossible : {error}.")
     try:
-        read_back(source)
+        show_restorable(source)
     except UnusableError as error:
         # Delete only the files that this fetch wrote.
-        written = ("find", PLACE, "-type", "f", "-newerct", work.created.isoformat())
+        written = ("find", REPOSITORY_PATH, "-type", "f", "-newerct", work.created.isoformat())
         source.writer().run(*written, "-delete", seconds=backups.DAY)
         raise CitadelleError(
             f"{error}\nSi cette copie a été altérée : « invoke backup.fetch --at MOMENT » la rend "
@@ -113,7 +113,7 @@ def refuse_filled(source: Source) -> None:
         )
 
 
-def read_back(source: Source) -> None:
+def show_restorable(source: Source) -> None:
     """Print what can be restored, or raise CitadelleError if nothing can."""
     try:
         found = source.survey()
@@ -121,6 +121,6 @@ def read_back(source: Source) -> None:
         raise (UnusableError if "BACKUP_KEY" in str(error) else CitadelleError)(error) from None
     if "refusal" in found and not found.get("reached"):
         raise UnusableError(f"Rien ne se restaure de cette copie : {found['refusal']}.")
-    console.print(backups.listed(repository.read(found), source.cluster.settings))
+    console.print(backups.as_table(repository.read(found), source.cluster.settings))
     for problem in found["plan"]["skipped"] if "plan" in found else [found["refusal"]]:
         console.print(f"[yellow]⚠[/] {plain(problem)}")

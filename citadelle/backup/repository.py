@@ -114,13 +114,13 @@ def _moment(seconds: float) -> datetime:
 
 
 def observe(
-    topology: Topology, leader: str | None = None, seconds: float = pgbackrest.LOOK_SECONDS
+    topology: Topology, leader: str | None = None, seconds: float = pgbackrest.PROBE_SECONDS
 ) -> Repository | None:
     """Return the repository's state, or None if there is no repository or it does not answer."""
     if not topology.backup:
         return None
     try:
-        return read(pgbackrest.state(topology, seconds), failed(topology, leader))
+        return read(pgbackrest.state(topology, seconds), last_archive_failure(topology, leader))
     except CitadelleError:
         return None
 
@@ -189,7 +189,7 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
     }
 
 
-def failed(topology: Topology, leader: str | None) -> float | None:
+def last_archive_failure(topology: Topology, leader: str | None) -> float | None:
     """Return when the primary last failed to archive; None if it never did, or does not answer."""
     if leader is None:
         return None
@@ -207,7 +207,7 @@ def refuse_unreachable(repository: Repository, to: datetime, settings: Settings)
         return
     edges = [edge for span in spans for edge in (span.start, span.end)]
     near = [
-        f"au plus près {word}, le {shown(found, settings)}"
+        f"au plus près {word}, le {format_time(found, settings)}"
         for word, found in (
             ("avant", max((edge for edge in edges if edge < to), default=None)),
             ("après", min((edge for edge in edges if edge > to), default=None)),
@@ -215,9 +215,9 @@ def refuse_unreachable(repository: Repository, to: datetime, settings: Settings)
         if found
     ]
     nearest = " ; ".join(near) or "il n'y a encore aucune sauvegarde (« invoke backup »)"
-    raise CitadelleError(f"Le {shown(to, settings)} n'est pas restaurable : {nearest}.")
+    raise CitadelleError(f"Le {format_time(to, settings)} n'est pas restaurable : {nearest}.")
 
 
-def shown(moment: datetime, settings: Settings) -> str:
+def format_time(moment: datetime, settings: Settings) -> str:
     """Format a time for the operator, in the time zone of .env."""
     return f"{moment.astimezone(ZoneInfo(settings.time_zone)):%d/%m/%Y %H:%M:%S}"

@@ -17,7 +17,7 @@ from citadelle.deploy import delivery, image_build, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import COPY, UID, Container, Role
 
-PLACE = "/var/lib/pgbackrest"
+REPOSITORY_PATH = "/var/lib/pgbackrest"
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,10 @@ class Source:
         return [key, *self._mounts(read_only=True)]
 
     def _mounts(self, *, read_only: bool) -> list[Volume]:
-        return [Volume(name, f"{PLACE}/{part}", read_only) for part, name in self.volumes.items()]
+        return [
+            Volume(name, f"{REPOSITORY_PATH}/{part}", read_only)
+            for part, name in self.volumes.items()
+        ]
 
     def _image(self, stage: str) -> str:
         return self.cluster.topology.there(images.name(self.cluster.topology, stage), self.node)
@@ -60,7 +63,7 @@ class Source:
         cluster = self.cluster
         backups.require(cluster.topology)
         pki.require_own(cluster)
-        image_build.take_running(cluster, steps)
+        image_build.fetch_running(cluster, steps)
         image_build.build(cluster, steps)
         image_build.send(cluster, steps)
         reader = Container(f"{self.node}-{COPY}", Role.COPY, self.node)
@@ -94,5 +97,5 @@ class Source:
 
     def is_empty(self) -> bool:
         """Tell whether backup.info is missing, as in a new or partly copied repository."""
-        found = self.writer().run("find", PLACE, "-maxdepth", "3", "-name", "backup.info")
+        found = self.writer().run("find", REPOSITORY_PATH, "-maxdepth", "3", "-name", "backup.info")
         return not found.strip()

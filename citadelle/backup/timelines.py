@@ -45,7 +45,7 @@ def observe(topology: Topology) -> Timelines | None:
     """Return the timelines, or None if there is no repository or it does not answer."""
     try:
         return (
-            read(pgbackrest.state(topology, 6 * pgbackrest.LOOK_SECONDS))
+            read(pgbackrest.state(topology, 6 * pgbackrest.PROBE_SECONDS))
             if topology.backup
             else None
         )

@@ -56,7 +56,9 @@ def _environment() -> Environment:
 
 def render(template: str, head: Head, **values: object) -> str:
     """Render a report; ``template`` is a path relative to ``citadelle/``."""
-    return program.named(_environment().get_template(template).render(head=head, **values))
+    return program.rewrite_commands(
+        _environment().get_template(template).render(head=head, **values)
+    )
 
 
 def write(folder: Path, stem: str, page: str, content: object) -> Path:

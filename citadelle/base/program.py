@@ -18,7 +18,7 @@ _WITHOUT_CHECKOUT = {
 _replacements: dict[str, str] = {}
 
 
-def call(name: str, commands: Iterable[str]) -> None:
+def set_name(name: str, commands: Iterable[str]) -> None:
     """Set the program name that replaces « invoke » before the given commands and options."""
     _replacements.clear()
     if name != INVOKE:
@@ -27,7 +27,7 @@ def call(name: str, commands: Iterable[str]) -> None:
         _replacements.update({pattern: name, **_WITHOUT_CHECKOUT})
 
 
-def named(text: str) -> str:
+def rewrite_commands(text: str) -> str:
     """Rewrite the commands in a message so that this operator can type them."""
     for pattern, words in _replacements.items():
         text = re.sub(pattern, words.replace("\\", r"\\"), text)

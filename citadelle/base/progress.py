@@ -25,7 +25,7 @@ class _Console(Console):
     """A console that rewrites the commands in every text, table cells too, before wrapping it."""
 
     def render_str(self, text: str, **options: Any) -> Text:  # noqa: ANN401  # Rich's own
-        return super().render_str(program.named(text), **options)
+        return super().render_str(program.rewrite_commands(text), **options)
 
 
 console = _Console(highlight=False)
@@ -33,9 +33,9 @@ console = _Console(highlight=False)
 POLL_SECONDS = 0.5
 # A condition may keep raising errors for this long before the wait fails: a container may be
 # restarting, or the network may drop briefly.
-HICCUP_SECONDS = 5.0
+ERROR_GRACE_SECONDS = 5.0
 # `wait_progressing` calls ``marks`` only this many times per timeout, as it slows the work down.
-MARK_LOOKS = 6
+PROGRESS_CHECKS = 6
 # Without a terminal, at most one progress line is printed in this interval.
 LOGGED_SECONDS = 15.0
 
@@ -139,7 +139,7 @@ def wait_progressing(
     A new state also restarts it, unless it differs only by a number, which may be a duration.
     """
     seen: set[str] = set()
-    due = time.monotonic() + seconds / MARK_LOOKS
+    due = time.monotonic() + seconds / PROGRESS_CHECKS
     state: str | None = ""
 
     def stalled() -> str | None:
@@ -150,7 +150,7 @@ def wait_progressing(
         seen.add(re.sub(r"\b\d+", "", state))
         if time.monotonic() > due:
             seen.update(marks())
-            due = time.monotonic() + seconds / MARK_LOOKS
+            due = time.monotonic() + seconds / PROGRESS_CHECKS
         return state if len(seen) == known else None
 
     while state is not None:
@@ -181,7 +181,7 @@ def wait_until(
                 return
             answered = time.monotonic()
         except CitadelleError as error:
-            if time.monotonic() > answered + HICCUP_SECONDS:
+            if time.monotonic() > answered + ERROR_GRACE_SECONDS:
                 raise
             missing = str(error)
         if time.monotonic() > deadline:

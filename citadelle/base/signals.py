@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from types import FrameType
 
 # These come from `kill` and from a closed SSH session. One that is ignored (nohup) stays so.
-ENDINGS = (signal.SIGTERM, signal.SIGHUP)
-SIGNALS = (signal.SIGINT, *ENDINGS)
+TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+SIGNALS = (signal.SIGINT, *TERMINATION_SIGNALS)
 
 
 @contextmanager
@@ -30,7 +30,7 @@ def terminated_as_interrupted() -> Iterator[None]:
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise KeyboardInterrupt
 
-    heard = [n for n in ENDINGS if signal.getsignal(n) is not signal.SIG_IGN]
+    heard = [n for n in TERMINATION_SIGNALS if signal.getsignal(n) is not signal.SIG_IGN]
     kept = {number: signal.signal(number, interrupt) for number in heard}
     try:
         yield

@@ -27,10 +27,10 @@ class Volume:
     name: str
     place: str
     read_only: bool = False
-    bare: bool = False
+    nocopy: bool = False
 
     def __str__(self) -> str:
-        mode = ",".join(["ro"] * self.read_only + ["nocopy"] * self.bare)
+        mode = ",".join(["ro"] * self.read_only + ["nocopy"] * self.nocopy)
         return ":".join(filter(None, (self.name, self.place, mode)))
 
 
@@ -110,12 +110,14 @@ class Confined:
         program: str,
         *arguments: str,
         stdin: bytes | None = None,
-        seconds: float = cli.PATIENCE_SECONDS,
-        aloud: bool = False,
+        seconds: float = cli.TIMEOUT_SECONDS,
+        show_stderr: bool = False,
     ) -> str:
         """Run a program and return its output. With ``show_stderr``, the operator sees stderr."""
         argv = (*cli.options(interactive=stdin is not None), *self._argv(program, arguments))
-        return cli.docker("run", "--rm", *argv, stdin=stdin, seconds=seconds, aloud=aloud)
+        return cli.docker(
+            "run", "--rm", *argv, stdin=stdin, seconds=seconds, show_stderr=show_stderr
+        )
 
     def spawn(self, program: str, *arguments: str) -> LocatedName:
         """Start a program in the background and return its container, which is removed on exit."""

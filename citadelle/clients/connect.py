@@ -13,13 +13,13 @@ from citadelle.model.cluster import Cluster
 # A new connection through two proxies takes milliseconds; during a failover, seconds.
 CONNECT_SECONDS = 5
 # Read-only probes (`invoke status`) do not wait for a failover. libpq's minimum is 2 s.
-LOOK_SECONDS = 2
+PROBE_SECONDS = 2
 # A commit reaches the asynchronous replica in milliseconds at rest.
 REPLICATION_SECONDS = 10
 # This transaction writes WAL but creates no object, as the database is the application's.
 WRITE = "SELECT pg_current_xact_id()::text FROM pg_logical_emit_message(true, 'citadelle', '')"
 # pg_xact_status() rejects a transaction ID that the replica has not seen yet.
-SEEN = """
+COMMIT_STATUS = """
 SELECT pg_xact_status(written) FROM (SELECT %s::xid8 AS written) AS asked
 WHERE written < pg_snapshot_xmax(pg_current_snapshot())
 """
@@ -55,10 +55,10 @@ def connection(cluster: Cluster, service: str) -> psycopg.Connection[Any]:
     return psycopg.connect(**parameters(cluster, service), autocommit=True)
 
 
-def refused_by(cluster: Cluster, pooler: str) -> str | None:
+def pooler_refusal(cluster: Cluster, pooler: str) -> str | None:
     """Return the error with which a pooler rejects the application, or None."""
     point = cluster.topology.endpoint("pooled", pooler)
-    address = {"host": point.host, "port": point.port, "connect_timeout": LOOK_SECONDS}
+    address = {"host": point.host, "port": point.port, "connect_timeout": PROBE_SECONDS}
     try:
         psycopg.connect(**parameters(cluster, "pooled") | address).close()
     except psycopg.OperationalError as error:
@@ -91,7 +91,7 @@ def _await_commit(reader: psycopg.Connection[Any], written: str) -> None:
     """Poll until the transaction is visible, since a replica may lag briefly."""
 
     def missing() -> str | None:
-        row = reader.execute(SEEN, [written]).fetchone()
+        row = reader.execute(COMMIT_STATUS, [written]).fetchone()
         return None if row == ("committed",) else "absente"
 
     wait_until(missing, "Transaction validée, vue du réplica", REPLICATION_SECONDS, poll=0.1)

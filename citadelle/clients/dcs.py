@@ -48,7 +48,7 @@ class Keys:
         return bool(self.json(f"health/{node}").get("checksum_failures"))
 
 
-def read(cluster: Cluster) -> Keys:
+def read_keys(cluster: Cluster) -> Keys:
     """Read all the cluster's keys in one request. Raise CitadelleError if etcd does not answer."""
     client, start = etcd.Etcd(cluster), etcd.prefix(cluster.topology)
     client.login(PATRONI_USER, cluster.settings.etcd_patroni_password.reveal())
@@ -60,7 +60,7 @@ def read(cluster: Cluster) -> Keys:
     )
 
 
-def write(client: etcd.Etcd, seen: Keys, values: Mapping[str, str]) -> None:
+def write_keys(client: etcd.Etcd, seen: Keys, values: Mapping[str, str]) -> None:
     """Write keys atomically. Raise CitadelleError if `leader` or `sync` changed since ``seen``."""
     start = etcd.prefix(client.topology)
     same = [
@@ -78,13 +78,13 @@ def write(client: etcd.Etcd, seen: Keys, values: Mapping[str, str]) -> None:
         raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
 
 
-def put(cluster: Cluster, name: str, text: str) -> None:
+def put_key(cluster: Cluster, name: str, text: str) -> None:
     """Write one key, regardless of which node is the leader."""
     value = {"value": base64.b64encode(text.encode()).decode()}
     etcd.as_root(cluster).call("/kv/put", etcd.key_of(etcd.prefix(cluster.topology) + name) | value)
 
 
-def delete(cluster: Cluster, *names: str) -> None:
+def delete_keys(cluster: Cluster, *names: str) -> None:
     """Delete these keys if they exist."""
     client = etcd.as_root(cluster)
     for name in names:

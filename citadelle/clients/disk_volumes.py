@@ -31,9 +31,9 @@ PROGRAM = ROOT / "docker/postgres/disks.py"
 # Measuring or deleting terabytes of files can take this long.
 SECONDS = 24 * 3600
 # A file system may contain these entries even when it is unused.
-NOTHING = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
+SYSTEM_ENTRIES = {"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group"}
 # The first error is the engine's for a missing path, the second the kernel's for a dead disk.
-GONE = ("bind source path does not exist", "input/output error")
+MISSING_DISK_ERRORS = ("bind source path does not exist", "input/output error")
 # The engine reports this for the pod image of release c34f391, which has no Python.
 NO_PYTHON = "executable file not found"
 # $1: the cluster's folder. A mount point shows the root of its file system, or a Btrfs subvolume.
@@ -74,7 +74,7 @@ ERASE = 'rm -rf --one-file-system -- "$2"; rmdir --ignore-fail-on-non-empty -- "
 
 
 @dataclass(frozen=True)
-class Survey:
+class DiskSurvey:
     """The contents of a path: unrelated files, and whether each cluster folder has data."""
 
     mounted: bool
@@ -94,7 +94,7 @@ class Store:
         """Return the engine's name of a volume."""
         return LocatedName(f"{self.cluster}_{volume}", self.machine)
 
-    def places(self) -> dict[str, str]:
+    def locations(self) -> dict[str, str]:
         """Return the location of each volume, according to its label in the engine."""
         found = engine.volumes.find(self.machine, cluster=self.cluster, ca=self.ca)
         return {one.name.removeprefix(self.name("")): one.labels.get("disk", "") for one in found}
@@ -108,7 +108,7 @@ class Store:
         return engine.containers.using(self.name(volume))
 
     def _helper(self, *mounts: Mount) -> Confined:
-        if not (image := keeper.image(self.cluster, self.machine)):
+        if not (image := keeper.pod_image(self.cluster, self.machine)):
             raise CitadelleError(f"{self.machine.name} n'a pas d'image du cluster : « invoke up ».")
         # FSETID is needed to copy a folder's set-group-ID bit.
         return Confined(
@@ -119,7 +119,7 @@ class Store:
         """Return a container with a host directory bind-mounted at /disk."""
         return replace(self._helper(Bind(directory, "/disk", read_only)), workdir="/disk")
 
-    def survey(self, path: str) -> Survey:
+    def survey(self, path: str) -> DiskSurvey:
         """Inspect a path without changing it."""
         try:
             output = self._with_bind(path, read_only=True).run(
@@ -132,11 +132,13 @@ class Store:
                     "Mettez d'abord le cluster à niveau sans « disks » dans machines.yml (« invoke "
                     "up »), puis ajoutez les disques."
                 ) from None
-            if not any(words in str(error).lower() for words in GONE):
+            if not any(words in str(error).lower() for words in MISSING_DISK_ERRORS):
                 raise
-            return Survey(mounted=False, others=[], folders={})
+            return DiskSurvey(mounted=False, others=[], folders={})
         found = json.loads(output)
-        return Survey(found["mounted"], sorted({*found["others"]} - NOTHING), found["folders"])
+        return DiskSurvey(
+            found["mounted"], sorted({*found["others"]} - SYSTEM_ENTRIES), found["folders"]
+        )
 
     def create(self, volume: str, location: str, marks: Mapping[str, str]) -> None:
         """Define a volume at a location. Its folder comes from `make` or `rename`."""
@@ -144,7 +146,7 @@ class Store:
         marks = {**marks, "disk": location} if location else marks
         engine.volumes.create(self.name(volume), marks, directory, disk_layout.owner(volume))
         # The engine also reports success if a volume of this name already exists, in any location.
-        if self.places().get(volume) != location:
+        if self.locations().get(volume) != location:
             raise CitadelleError(
                 f"Le volume {self.name(volume)} existe déjà, et n'est pas du cluster : « docker "
                 "volume inspect » le montre. S'il est vide, supprimez-le."
@@ -200,7 +202,7 @@ class Store:
         """Return the size and the free space at a location where the volume may not exist yet."""
         if not location:
             # If the volume does not exist, measure an anonymous one.
-            there = self.places().get(volume) == ENGINE
+            there = self.locations().get(volume) == ENGINE
             mount = (
                 self._mount(volume, "/volume", read_only=True) if there else Volume("", "/volume")
             )
@@ -215,7 +217,7 @@ class Store:
         return row["size"], row["free"]
 
     def _mount(self, volume: str, location: str, *, read_only: bool) -> Volume:
-        return Volume(self.name(volume), location, read_only, bare=True)
+        return Volume(self.name(volume), location, read_only, nocopy=True)
 
     def worker(self, node: str) -> LocatedName:
         """Return the name of a node's copy container, which may outlive a killed command."""
@@ -233,7 +235,7 @@ class Store:
         engine.containers.remove(name)
         try:
             replace(helper, labels=marks, low_priority=True).detach(name, *argv)
-            with jobs.logged(name, follow=True) as rows:
+            with jobs.log_reports(name, follow=True) as rows:
                 end = _watch_phases(rows, report)
         finally:
             engine.containers.remove(name)
@@ -262,8 +264,8 @@ def add(cluster: Cluster, machine: Machine, volume: str, location: str) -> None:
 def delete(cluster: Cluster, machine: Machine, volumes: Collection[str]) -> None:
     """Delete volumes that no service uses, including their files on dedicated disks."""
     own = store(cluster, machine)
-    locations = {v: location for v, location in own.places().items() if v in volumes}
-    keeper.hold(cluster, machine, but=[*map(own.name, locations)])
+    locations = {v: location for v, location in own.locations().items() if v in volumes}
+    keeper.protect(cluster, machine, but=[*map(own.name, locations)])
     for volume, location in locations.items():
         if users := own.users(volume):
             raise CitadelleError(f"{own.name(volume)} sert encore à {', '.join(users)}.")

@@ -24,7 +24,7 @@ from citadelle.model.topology import Topology
 QUORUM_SECONDS = 60
 AUTHENTICATE = "/auth/authenticate"
 # These keys describe the last primary. The shared configuration is not among them.
-FORGOTTEN = (
+LEADER_STATE_KEYS = (
     "failover",
     "history",
     "leader",
@@ -188,7 +188,7 @@ def initialized(cluster: Cluster) -> bool:
     return _value(cluster, "initialize") is not None
 
 
-def holder(cluster: Cluster) -> str | None:
+def lock_holder(cluster: Cluster) -> str | None:
     """Return the node that holds the leader lock, whether or not it is reachable."""
     return _value(cluster, "leader")
 
@@ -223,7 +223,7 @@ def forget_primary(cluster: Cluster, identifier: str = "") -> None:
     ``identifier`` is the system identifier of the new data, if they come from another cluster.
     """
     client, start = as_root(cluster), prefix(cluster.topology)
-    for name in FORGOTTEN:
+    for name in LEADER_STATE_KEYS:
         key = f"{start}{name}"
         client.call("/kv/deleterange", range_of(key) if name.endswith("/") else key_of(key))
     if identifier:

@@ -16,7 +16,7 @@ PATRONI_ROLE = "patroni"
 # etcd's authpb.Permission.Type: READ 0, WRITE 1, READWRITE 2.
 READWRITE = 2
 # etcd returns this message for a wrong password.
-WRONG = "invalid user ID or password"
+AUTH_FAILED = "invalid user ID or password"
 
 
 def ensure_auth(cluster: Cluster) -> bool:
@@ -52,7 +52,7 @@ def refuses_root(cluster: Cluster) -> bool:
     try:
         Etcd(cluster).login("root", cluster.settings.etcd_root_password.reveal())
     except CitadelleError as error:
-        return WRONG in str(error)
+        return AUTH_FAILED in str(error)
     return False
 
 

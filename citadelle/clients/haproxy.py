@@ -38,7 +38,7 @@ Routes = dict[str, Mapping[str, frozenset[str]]]
 # The seconds since one load balancer last refused a connection, by kind of refusal.
 Refusals = Mapping[str, int]
 # A check returns what is wrong with the routes to a node, in French, or None.
-Judge = Callable[[Routes, str], str | None]
+RouteCheck = Callable[[Routes, str], str | None]
 
 
 class Routing:
@@ -89,7 +89,7 @@ def writes_elsewhere(routes: Routes, node: str) -> str | None:
     return None
 
 
-def unread(routes: Routes) -> str | None:
+def no_read_replica(routes: Routes) -> str | None:
     """Report, in French, the load balancers that have no replica to send reads to."""
     found = [balancer for balancer, served in routes.items() if not served.get(READ_ONLY)]
     return f"{', '.join(found)} : pas encore de réplica" if found else None
@@ -105,7 +105,7 @@ def reads_from(routes: Routes, node: str) -> str | None:
     return None
 
 
-def only_reader(routes: Routes, node: str) -> str | None:
+def only_replica(routes: Routes, node: str) -> str | None:
     """Report, in French, a load balancer that has no replica other than this node."""
     for balancer, served in routes.items():
         if not served:
@@ -115,7 +115,7 @@ def only_reader(routes: Routes, node: str) -> str | None:
     return None
 
 
-def unsettled(routes: Routes, leader: str) -> str | None:
+def routing_problem(routes: Routes, leader: str) -> str | None:
     """Report, in French, a route that is wrong while ``leader`` is the primary.
 
     A HAProxy that has just started treats every server as up until its first health check.

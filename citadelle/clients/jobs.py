@@ -30,7 +30,7 @@ def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
             client.kill()
 
 
-def logged(container: str, *, follow: bool = False) -> AbstractContextManager[Iterator[Row]]:
+def log_reports(container: str, *, follow: bool = False) -> AbstractContextManager[Iterator[Row]]:
     """Yield the JSON lines of a container's log."""
     return reports(engine.containers.log_command(container, follow=follow))
 
@@ -47,14 +47,14 @@ def watch(rows: Iterable[Row], report: Callable[[str], None], until: str = "") -
             if not first or row["done"] < first["done"]:
                 first = row
             report(
-                shown(
+                format_progress(
                     row["done"], row["total"], row["done"] - first["done"], row["at"] - first["at"]
                 )
             )
     return {}
 
 
-def shown(done: int, total: int, recent: int, seconds: float) -> str:
+def format_progress(done: int, total: int, recent: int, seconds: float) -> str:
     """Format the bytes done, and the time left at a rate of ``recent`` bytes per ``seconds``."""
     left = f", encore {duration(max(total - done, 0) * seconds / recent)}" if recent else ""
     return f"{count(done / MEBI)} sur {count(total / MEBI)} Mio{left}"

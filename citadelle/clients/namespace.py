@@ -31,7 +31,7 @@ def table(name: str, incoming: Sequence[str], outgoing: Sequence[str], comment: 
     return f"table {name} {{\n{''.join(chains)}}}\n"
 
 
-def cleared(name: str) -> str:
+def drop_table(name: str) -> str:
     """Return nft commands that drop a table if it exists. A new one may follow atomically."""
     return f"table {name} {{}}\ndelete table {name}\n"
 
@@ -47,7 +47,7 @@ def addresses(topology: Topology, nodes: Iterable[str], networks: Iterable[str] 
     return f"{{ {', '.join(found)} }}"
 
 
-def holder(topology: Topology, node: str) -> str:
+def owner(topology: Topology, node: str) -> str:
     """Return the container that owns a node's network namespace: its pause container, or itself."""
     own = f"{node}-net"
     return topology.container(own if own in topology.pause_containers else node)
@@ -60,7 +60,7 @@ def running(container: str) -> bool:
 
 def image(topology: Topology, node: str = "") -> str:
     """Return the ID of the pod image (with nft and tc) that a node currently runs."""
-    pod = holder(topology, node or topology.pg[0])
+    pod = owner(topology, node or topology.pg[0])
     return engine.containers.get(pod).image_id
 
 

@@ -30,7 +30,7 @@ cat >/dev/null; rm -f "$own"
 
 
 @contextmanager
-def taken(machines: Sequence[Machine], task: str) -> Iterator[None]:
+def acquire(machines: Sequence[Machine], task: str) -> Iterator[None]:
     """Hold the operator lock of these machines for the duration of the block.
 
     Raises:
@@ -62,7 +62,7 @@ def _command_line(machines: Sequence[Machine], command: str) -> list[str]:
     problems = []
     for machine in machines:
         try:
-            return ssh.line(machine, command)
+            return ssh.command_line(machine, command)
         except ssh.UnreachableError as error:
             problems.append(str(error))
     raise CitadelleError("\n".join(problems))

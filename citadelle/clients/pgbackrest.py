@@ -15,19 +15,19 @@ STANZA = "main"
 COMMAND = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", f"--stanza={STANZA}")
 KEEPER = ("python3", "/usr/local/lib/citadelle/backup/keeper.py")
 # A repository that is down is reported within this time.
-LOOK_SECONDS = 10
+PROBE_SECONDS = 10
 # A four-week repository has hundreds of thousands of segments, and may be busy.
 READ_SECONDS = 600
 
 
-def jobs(topology: Topology) -> str:
+def jobs_container(topology: Topology) -> str:
     """Return the container that takes the backups."""
     return topology.container(f"{topology.backup[0]}-jobs")
 
 
 def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
     """Return the repository's state from docker/backup/keeper.py, or raise CitadelleError."""
-    output = engine.execute(jobs(topology), *KEEPER, "state", seconds=seconds)
+    output = engine.execute(jobs_container(topology), *KEEPER, "state", seconds=seconds)
     found: dict[str, Any] = json.loads(output)
     return found
 
@@ -35,13 +35,15 @@ def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
 def check(topology: Topology) -> None:
     """Check that the files of every backup exist. `state` then lists the damaged backups."""
     require_current(topology)
-    engine.execute(jobs(topology), *KEEPER, "check", seconds=READ_SECONDS)
+    engine.execute(jobs_container(topology), *KEEPER, "check", seconds=READ_SECONDS)
 
 
 def outdated(topology: Topology) -> bool:
     """Tell whether the repository still runs the image of a release without jobs.py."""
     # A missing file gives an empty output, whereas a missing container still raises.
-    return not engine.execute(jobs(topology), "sh", "-c", f"ls {program('jobs')[1]} || true")
+    return not engine.execute(
+        jobs_container(topology), "sh", "-c", f"ls {program('jobs')[1]} || true"
+    )
 
 
 def require_current(topology: Topology) -> None:
@@ -58,16 +60,18 @@ def program(name: str) -> tuple[str, str]:
     return "/usr/bin/python3", f"/usr/local/lib/citadelle/backup/{name}.py"
 
 
-def drilled(topology: Topology, when: datetime, seconds: float, problems: Sequence[str]) -> None:
+def record_drill(
+    topology: Topology, when: datetime, seconds: float, problems: Sequence[str]
+) -> None:
     """Record the result of a restore drill next to the repository.
 
     ``seconds`` is the time until the restored data could be served.
     """
     words = ("drilled", str(when.timestamp()), str(seconds), *problems)
-    engine.execute(jobs(topology), *KEEPER, *words, seconds=LOOK_SECONDS)
+    engine.execute(jobs_container(topology), *KEEPER, *words, seconds=PROBE_SECONDS)
 
 
-def damaged_nodes(topology: Topology, seconds: float = LOOK_SECONDS) -> list[str]:
+def damaged_nodes(topology: Topology, seconds: float = PROBE_SECONDS) -> list[str]:
     """Return the nodes on which a backup has read a damaged page, if the repository answers."""
     try:
         return [*state(topology, seconds).get("damaged_nodes", ())] if topology.backup else []
@@ -75,20 +79,20 @@ def damaged_nodes(topology: Topology, seconds: float = LOOK_SECONDS) -> list[str
         return []
 
 
-def rebuilt(topology: Topology, node: str) -> None:
+def record_rebuild(topology: Topology, node: str) -> None:
     """Record that a damaged node was rebuilt, so that backups may read from it again."""
     if node in damaged_nodes(topology, READ_SECONDS):
-        engine.execute(jobs(topology), *KEEPER, "rebuilt", node, seconds=LOOK_SECONDS)
+        engine.execute(jobs_container(topology), *KEEPER, "rebuilt", node, seconds=PROBE_SECONDS)
 
 
-def order(topology: Topology, *words: str, seconds: float = 60) -> str:
+def run(topology: Topology, *words: str, seconds: float = 60) -> str:
     """Run a pgBackRest command and return its output."""
-    return engine.execute(jobs(topology), *COMMAND, *words, seconds=seconds)
+    return engine.execute(jobs_container(topology), *COMMAND, *words, seconds=seconds)
 
 
-def running(topology: Topology) -> dict[str, Any]:
+def running_backup(topology: Topology) -> dict[str, Any]:
     """Return the progress in bytes of the running backup, or an empty dictionary if none runs."""
-    output = order(topology, "info", "--output=json", seconds=LOOK_SECONDS)
+    output = run(topology, "info", "--output=json", seconds=PROBE_SECONDS)
     found = json.loads(output, strict=False)  # with a wrong key, the output may quote binary data
     locks = (stanza["status"]["lock"]["backup"] for stanza in found)
     return next((lock for lock in locks if lock["held"]), {})

@@ -53,7 +53,7 @@ class Database:
 
 
 @dataclass
-class Order:
+class AdminCommand:
     """A command with its own console connection. ``error`` holds the message if it failed."""
 
     database: Database
@@ -112,10 +112,12 @@ def listens(topology: Topology, pooler: str) -> bool:
 def consoles(cluster: Cluster) -> Iterator[dict[str, Connection]]:
     """Yield an open console of every pooler, by name."""
     with ExitStack() as stack:
-        yield {name: stack.enter_context(opened(cluster, name)) for name in cluster.pgbouncer}
+        yield {
+            name: stack.enter_context(closing_console(cluster, name)) for name in cluster.pgbouncer
+        }
 
 
-def opened(cluster: Cluster, pooler: str) -> closing[Connection]:
+def closing_console(cluster: Cluster, pooler: str) -> closing[Connection]:
     """Return a console for a ``with`` block.
 
     psycopg's own context manager would send ROLLBACK to a console that still waits for PAUSE.
@@ -145,7 +147,7 @@ def databases(
     return [one for one in found if not one.session or (sessions and not one.read_only)]
 
 
-def served(connection: Connection) -> dict[str, tuple[int, int, bool]]:
+def served_databases(connection: Connection) -> dict[str, tuple[int, int, bool]]:
     """Return each application database's port, connection limit, and whether it is session-mode."""
     found = {}
     for row in _rows(connection, "SHOW DATABASES"):
@@ -157,12 +159,12 @@ def served(connection: Connection) -> dict[str, tuple[int, int, bool]]:
     return found
 
 
-def read_again(connection: Connection) -> None:
+def reload(connection: Connection) -> None:
     """Reload the configuration and authentication files without disconnecting any client."""
     _execute(connection, "RELOAD")
 
 
-def wait_longer(connection: Connection, seconds: int) -> None:
+def set_wait_timeouts(connection: Connection, seconds: int) -> None:
     """Set the clients' login and query wait timeouts, until the next reload."""
     for name in ("client_login_timeout", "query_wait_timeout"):
         _execute(connection, f"SET {name} = '{seconds}'")
@@ -173,7 +175,7 @@ def paused(connection: Connection) -> bool:
     return {"key": "active", "value": "yes"} not in _rows(connection, "SHOW STATE")
 
 
-def held(connection: Connection) -> list[str]:
+def paused_databases(connection: Connection) -> list[str]:
     """Return the applications' databases whose clients wait for a RESUME."""
     whole = paused(connection)
     return [
@@ -257,7 +259,9 @@ def resume(connection: Connection, database: str) -> bool:
     return True
 
 
-def give(orders: Sequence[Order], seconds: float, idle: Collection[Connection] = ()) -> list[Order]:
+def send_commands(
+    orders: Sequence[AdminCommand], seconds: float, idle: Collection[Connection] = ()
+) -> list[AdminCommand]:
     """Send all commands at once, and return those that failed or took more than ``seconds``.
 
     One thread is enough, as a pending PAUSE blocks only its own console. A command still pending
@@ -281,7 +285,7 @@ def give(orders: Sequence[Order], seconds: float, idle: Collection[Connection] =
     return [order for order in orders if order.error or order in late]
 
 
-def _send(order: Order) -> bool:
+def _send(order: AdminCommand) -> bool:
     """Send a command without waiting. If that fails, record the error and return False."""
     try:
         order.connection.pgconn.send_query(order.text.encode())
@@ -299,7 +303,7 @@ def _nudge(idle: Iterable[Connection]) -> None:
             connection.execute(b"SHOW VERSION")
 
 
-def _poll(order: Order) -> bool:
+def _poll(order: AdminCommand) -> bool:
     """Read the available results, record any error, and tell whether the command has finished."""
     connection = order.connection.pgconn
     try:

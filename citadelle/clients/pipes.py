@@ -14,12 +14,12 @@ from citadelle.clients import engine
 
 Feed = Callable[[IO[bytes]], None]
 # Messages are cut at this width, because one may quote a whole row.
-WIDTH = 300
+MESSAGE_WIDTH = 300
 BUFFER = 2**16
 
 
 @contextmanager
-def through(
+def pipe_through(
     what: str, argv: Sequence[str], feed: Feed, heard: Callable[[str], None] = lambda _: None
 ) -> Iterator[Iterable[bytes]]:
     """Yield the lines of a command's output while ``feed`` writes its input.
@@ -40,7 +40,7 @@ def through(
 
     def listen() -> None:
         for line in messages:
-            last_messages.append(line.decode(errors="replace").rstrip()[:WIDTH])
+            last_messages.append(line.decode(errors="replace").rstrip()[:MESSAGE_WIDTH])
             heard(last_messages[-1])
 
     def lines() -> Iterator[bytes]:

@@ -44,7 +44,7 @@ OPTIONS = (
 # A failure is cached for this long. Otherwise `status` would wait once per node of the machine.
 SILENT_SECONDS = 5
 # ssh exits with this code when the connection itself fails.
-LOST = 255
+CONNECTION_FAILED = 255
 # This maps OpenSSH's messages (always in English) to advice for the operator.
 ADVICE = {
     "IDENTIFICATION HAS CHANGED": "sa clé d'hôte a changé : machine réinstallée, ou quelqu'un "
@@ -67,7 +67,7 @@ class UnreachableError(CitadelleError):
 _recent_failures: dict[Machine, tuple[float, UnreachableError]] = {}
 
 
-def forwarded(machine: Machine, target: str) -> Path:
+def forward_socket(machine: Machine, target: str) -> Path:
     """Forward a local Unix socket to a target on the machine: a socket path, or address:port."""
     control = _connected(machine)
     local = control.with_name(f"{zlib.crc32(target.encode()):08x}")
@@ -80,7 +80,7 @@ def forwarded(machine: Machine, target: str) -> Path:
     return local
 
 
-def loopback(machine: Machine, address: str, port: int) -> str:
+def forward_loopback(machine: Machine, address: str, port: int) -> str:
     """Forward ``port`` of a loopback address to a remote address, and return the local address.
 
     This is for libpq, which does not use TLS over a Unix socket.
@@ -108,20 +108,20 @@ def run(machine: Machine, command: str, *, stdin: bytes = b"", seconds: float = 
         UnreachableError: when the machine does not answer in time.
         CitadelleError: when the command fails, with its error output.
     """
-    argv = line(machine, command)
+    argv = command_line(machine, command)
     try:
         done = subprocess.run(argv, input=stdin, capture_output=True, timeout=seconds, check=False)
     except subprocess.TimeoutExpired:
         raise UnreachableError(f"{machine.name} : pas de réponse en {seconds:.0f} s.") from None
     output = (done.stderr or done.stdout).decode(errors="replace").strip()
-    if done.returncode == LOST:
+    if done.returncode == CONNECTION_FAILED:
         raise UnreachableError(f"{machine.name} : {_advice(machine, output)}")
     if done.returncode:
         raise CitadelleError(f"{machine.name} : {output or f'code {done.returncode}'}")
     return done.stdout.decode(errors="replace")
 
 
-def line(machine: Machine, command: str, *, terminal: bool = False) -> list[str]:
+def command_line(machine: Machine, command: str, *, terminal: bool = False) -> list[str]:
     """Return the arguments that run a POSIX shell command on a machine."""
     if not machine.ssh:
         return ["sh", "-c", command]

@@ -13,25 +13,25 @@ from citadelle.clients import ssh
 from citadelle.model.topology.machine import Machine
 
 # The password is sent only once terminal echo is off, and never appears on a command line.
-READY = "citadelle-sudo"
-SCRIPT = f"""
-stty -echo 2>/dev/null; echo {READY}; read -r secret
+SUDO_READY = "citadelle-sudo"
+SUDO_SCRIPT = f"""
+stty -echo 2>/dev/null; echo {SUDO_READY}; read -r secret
 export LC_ALL=C
 [ "$(id -u)" != 0 ] || exec {{command}}
 [ -n "$secret" ] || exec sudo -n {{command}}
 echo "$secret" | base64 -d | sudo -S -p '' {{command}}
 """
 # Under sudo's noexec option, the shell starts but cannot run any other program.
-TRIAL = "env true || { printf citadelle-%s noexec; exit 1; }"
-RULES = "« visudo -f /etc/sudoers.d/zz-citadelle »"
+SUDO_TRIAL = "env true || { printf citadelle-%s noexec; exit 1; }"
+VISUDO = "« visudo -f /etc/sudoers.d/zz-citadelle »"
 # This maps sudo's messages to advice for the operator.
-ADVICE = {
+SUDO_ADVICE = {
     "citadelle-noexec": "sudo y interdit de lancer d'autres programmes (noexec). Avec "
-    f"{RULES}, écrivez « Defaults:{{account}} !noexec »",
+    f"{VISUDO}, écrivez « Defaults:{{account}} !noexec »",
     "incorrect password": "sudo refuse ce mot de passe",
     "PTY allocation": "sudo y exige un terminal, que sshd refuse. Avec "
-    f"{RULES}, écrivez « Defaults:{{account}} !requiretty »",
-    "": f"sudo refuse ({{said}}). Avec {RULES}, écrivez « {{account}} ALL=(root) ALL »",
+    f"{VISUDO}, écrivez « Defaults:{{account}} !requiretty »",
+    "": f"sudo refuse ({{said}}). Avec {VISUDO}, écrivez « {{account}} ALL=(root) ALL »",
 }
 
 
@@ -51,26 +51,32 @@ class Sudo:
             CitadelleError: when the command fails.
         """
         inner = f"sh -c {shlex.quote(f'exec </dev/null; umask 022; {command}')}"
-        argv = ssh.line(self.machine, SCRIPT.format(command=inner), terminal=self.terminal)
+        argv = ssh.command_line(
+            self.machine, SUDO_SCRIPT.format(command=inner), terminal=self.terminal
+        )
         secret = base64.b64encode(f"{self.password}\n".encode()) if self.password else b""
         pipe, name, before = subprocess.PIPE, self.machine.name, b""
         with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT) as session:
             for before in session.stdout or ():
-                if READY.encode() in before:
+                if SUDO_READY.encode() in before:
                     break
             try:
                 output = session.communicate(secret + b"\n", seconds)[0] or before
             except subprocess.TimeoutExpired:
                 session.kill()
                 raise ssh.UnreachableError(f"{name} : pas de réponse en {seconds:.0f} s.") from None
-        message = output.decode(errors="replace").replace("\r", "").replace(READY, "").strip()
+        message = output.decode(errors="replace").replace("\r", "").replace(SUDO_READY, "").strip()
         if session.returncode:
-            kind = ssh.UnreachableError if session.returncode == ssh.LOST else CitadelleError
+            kind = (
+                ssh.UnreachableError
+                if session.returncode == ssh.CONNECTION_FAILED
+                else CitadelleError
+            )
             raise kind(f"{name} : {message or f'code {session.returncode}'}")
         return message
 
 
-def obtain(machines: Iterable[Machine], ask: Callable[[str], str]) -> dict[Machine, Sudo]:
+def obtain_sudo(machines: Iterable[Machine], ask: Callable[[str], str]) -> dict[Machine, Sudo]:
     """Find how to use sudo on each machine, or raise CitadelleError with the sudoers rule to add.
 
     A password is reused on another server only if the operator asks for it with an empty answer.
@@ -91,7 +97,7 @@ def obtain(machines: Iterable[Machine], ask: Callable[[str], str]) -> dict[Machi
             message = _sudo_error(sudo := replace(sudo, password=password))
         if message:
             account = ssh.run(machine, "id -un").split()[-1]
-            advice = next(text for words, text in ADVICE.items() if words in message)
+            advice = next(text for words, text in SUDO_ADVICE.items() if words in message)
             advice = advice.format(account=account, said=message.removeprefix(f"{machine.name} : "))
             raise CitadelleError(f"{machine.name} : {advice}. Rien n'a été changé.")
         found[machine] = sudo
@@ -100,7 +106,7 @@ def obtain(machines: Iterable[Machine], ask: Callable[[str], str]) -> dict[Machi
 
 def _sudo_error(sudo: Sudo) -> str:
     try:
-        sudo.run(TRIAL)
+        sudo.run(SUDO_TRIAL)
     except CitadelleError as error:
         return str(error)
     return ""

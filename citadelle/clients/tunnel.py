@@ -50,14 +50,14 @@ def engine(machine: Machine) -> str:
 def path(machine: Machine, target: str) -> Path:
     """Return a local Unix socket that leads to a remote target: a socket path, or address:port."""
     if _link(machine) is None:
-        return ssh.forwarded(machine, target)
+        return ssh.forward_socket(machine, target)
     return Path(_listener(machine, target, socket.AF_UNIX).getsockname())
 
 
 def libpq(machine: Machine, address: str, port: int) -> dict[str, str]:
     """Return libpq's parameters for a remote address, over TCP so that libpq uses TLS."""
     if machine.ssh and _link(machine) is None:
-        address = ssh.loopback(machine, address, port)
+        address = ssh.forward_loopback(machine, address, port)
     elif machine.ssh:
         address, port = _listener(machine, f"{address}:{port}", socket.AF_INET).getsockname()
     return {"hostaddr": address, "port": str(port)}
@@ -78,7 +78,7 @@ def _link(machine: Machine) -> relay.Link | None:
 
 def _start(machine: Machine) -> relay.Link | None:
     program, pipe = Path(relay.__file__).read_bytes(), subprocess.PIPE
-    line = ssh.line(machine, START.format(len(program)))
+    line = ssh.command_line(machine, START.format(len(program)))
     # A new session ignores Ctrl-C, so an interrupted command can still roll back its work.
     session = subprocess.Popen(
         line, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, start_new_session=True

@@ -22,7 +22,7 @@ from citadelle.commands import usage
 
 ADVICE = "« invoke --list » montre les commandes, « invoke --help COMMANDE » ses options."
 # These translate Invoke's errors (parser/parser.py, program.py); group 1 is what was typed.
-MISTAKES = {
+PARSER_ERRORS = {
     r"No idea what '(.*)' is!": "« {} » : ni commande, ni option, ni valeur attendue ici{hint}",
     r"'(.*)' did not receive required positional arguments: '(.*)'": "invoke {} : il manque --{}",
     r"Flag <Argument: (\S+).*> needed value and was not given one!": "--{} : il manque sa valeur",
@@ -44,14 +44,14 @@ class ProjectLoader(FilesystemLoader):
         return str(self._start or ROOT)
 
 
-class Operator(Program):
+class InvokeProgram(Program):
     """Invoke with French help and parser errors, and exit code 2 for a mistyped task or option."""
 
     typed = program.INVOKE
 
     def parse_core(self, argv: list[str] | None) -> None:
         """Read the options that come before any task."""
-        program.call(self.typed, self._known_words())
+        program.set_name(self.typed, self._known_words())
         uncached = sys.dont_write_bytecode
         with self._translate_errors(code=1):
             super().parse_core(argv)
@@ -72,7 +72,7 @@ class Operator(Program):
             self.load_collection()
             self.namespace = self.collection  # or Invoke prints the help without the tasks
         super().parse_collection()
-        program.call(self.typed, self._known_words())
+        program.set_name(self.typed, self._known_words())
 
     def load_collection(self) -> None:
         """Import tasks.py; each task imports its own code when it runs."""
@@ -106,7 +106,7 @@ class Operator(Program):
         try:
             super().execute()
         except Exit as end:
-            end.message = end.message and program.named(end.message)
+            end.message = end.message and program.rewrite_commands(end.message)
             raise
 
     def print_version(self) -> None:
@@ -116,11 +116,11 @@ class Operator(Program):
 
     def print_help(self) -> None:
         """Print the commands by topic."""
-        usage.overview(self.typed, self.collection)
+        usage.print_overview(self.typed, self.collection)
 
     def print_task_help(self, name: str) -> None:
         """Print the help of one command."""
-        usage.command(self.typed, self.collection, name, self.parser.contexts[name])
+        usage.print_command(self.typed, self.collection, name, self.parser.contexts[name])
 
     def _known_words(self) -> list[str]:
         """Return the valid first words: the global options, and the tasks once they are loaded."""
@@ -137,11 +137,11 @@ class Operator(Program):
                 raise
             options = getattr(error, "context", None)
             known = [*self._known_words(), *(options.flags if options else ())]
-            text = f"erreur : {in_french(str(error), known)}.\n{ADVICE}"
-            raise Exit(program.named(text), code=code) from None
+            text = f"erreur : {translate_error(str(error), known)}.\n{ADVICE}"
+            raise Exit(program.rewrite_commands(text), code=code) from None
 
 
-class Citadelle(Operator):
+class CitadelleProgram(InvokeProgram):
     """The installed command. It has its own `--list` and `--version`; scripts parse Invoke's."""
 
     typed = "citadelle"
@@ -152,12 +152,12 @@ class Citadelle(Operator):
 
     def list_flat(self) -> None:
         """Print the commands by topic."""
-        usage.commands(self.collection, self.list_root or "")
+        usage.print_commands(self.collection, self.list_root or "")
 
 
-def in_french(message: str, known: Iterable[str]) -> str:
+def translate_error(message: str, known: Iterable[str]) -> str:
     """Translate a parser error into French, and suggest the closest known word."""
-    for pattern, words in MISTAKES.items():
+    for pattern, words in PARSER_ERRORS.items():
         if found := re.fullmatch(pattern, message):
             close = difflib.get_close_matches(found[1], list(known), n=1)
             hint = f" (voulez-vous dire {close[0]} ?)" if close and close[0] != found[1] else ""
@@ -167,7 +167,7 @@ def in_french(message: str, known: Iterable[str]) -> str:
 
 def main() -> None:
     """Run `citadelle`."""
-    Citadelle(binary_names=[Citadelle.typed], loader_class=ProjectLoader).run()
+    CitadelleProgram(binary_names=[CitadelleProgram.typed], loader_class=ProjectLoader).run()
 
 
 if __name__ == "__main__":
@@ -176,4 +176,4 @@ if __name__ == "__main__":
     else:
         # Mirror invoke/main.py, to keep the same options and shell completion.
         names = ["invoke", "inv"]
-        Operator(__version__, name="Invoke", binary="inv[oke]", binary_names=names).run()
+        InvokeProgram(__version__, name="Invoke", binary="inv[oke]", binary_names=names).run()

@@ -6,7 +6,7 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.progress import Steps
-from citadelle.commands.shared import current_cluster, operator
+from citadelle.commands.shared import current_cluster, handle_errors
 
 RESUME = "relancez la même commande, qui reprend où elle en était"
 
@@ -36,12 +36,12 @@ def airgap_rpms(
     from citadelle.clients import engine
     from citadelle.deploy import image_build
 
-    with operator(RESUME):
-        request = rpms.requested(el, arch, pg, depots, to)
+    with handle_errors(RESUME):
+        request = rpms.parse_request(el, arch, pg, depots, to)
         settings = current_cluster().settings
         engine.require()
         with Steps().step("Image de dnf"):
-            image = image_build.apart(settings, dnf.SOURCES)
+            image = image_build.build_standalone(settings, dnf.SOURCES)
         rpms.report(request, rpms.run(request, image, fetch=download))
 
 
@@ -52,7 +52,7 @@ def airgap_wheels(_c: Context, to: str = "") -> None:
     from citadelle.airgap import wheels
     from citadelle.clients import engine
 
-    with operator(RESUME):
+    with handle_errors(RESUME):
         cluster = current_cluster()
         engine.require()
         pki.require(cluster)
@@ -76,10 +76,10 @@ def airgap_export(
     from citadelle.airgap import export
     from citadelle.clients import engine
 
-    with operator(RESUME):
+    with handle_errors(RESUME):
         cluster = current_cluster()
         engine.require()
         pki.require(cluster)
         steps = Steps()
-        request = export.requested(cluster, to, only, tar, key)
+        request = export.parse_request(cluster, to, only, tar, key)
         export.report(export.run(request, steps), steps)

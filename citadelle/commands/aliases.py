@@ -8,10 +8,10 @@ from typing import Any
 
 from invoke.collection import Collection
 
-ENGLISH = {"base": "database", "depots": "repositories"}
+ALIASES = {"base": "database", "depots": "repositories"}
 
 
-def add(tasks: Collection) -> None:
+def add_aliases(tasks: Collection) -> None:
     """Make every task accept the English option names; Invoke's decorator cannot declare them."""
     for name in tasks.task_names:
         tasks[name].arg_opts = partial(_with_alias, tasks[name].arg_opts)
@@ -21,6 +21,6 @@ def _with_alias(
     describe: Callable[..., dict[str, Any]], name: str, *more: object
 ) -> dict[str, Any]:
     found = describe(name, *more)
-    if name in ENGLISH:
-        found["names"] = [*found["names"], ENGLISH[name]]
+    if name in ALIASES:
+        found["names"] = [*found["names"], ALIASES[name]]
     return found

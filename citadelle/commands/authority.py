@@ -9,7 +9,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
 
 PLANE = {"plane": "« server » (5000, 5001, 6432) ou « admin » (les pages) ; les deux sinon."}
 APPLY = "« invoke plan » montre la suite, « invoke up » l'applique ; refaites ensuite le coffre."
@@ -33,13 +33,13 @@ def certs_request(
     """
     from citadelle.pki.site import folder, requests
 
-    with operator("relancez la même commande"), alone("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs"):
         cluster, planes = current_cluster(), _planes(plane)
         target = Path(to) if to else cluster.home.build / "demandes"
         for path in requests.write(cluster, planes, target, subject, leaves=leaves):
             console.print(plain(f"  {path}"), soft_wrap=True)
         for one in planes:
-            specs = folder.entrances(cluster.topology, one)
+            specs = folder.endpoint_specs(cluster.topology, one)
             names = dict.fromkeys(name for spec in specs for name in (*spec.dns, *spec.ips))
             console.print(plain(f"Noms à permettre pour {one} : {', '.join(names)}"))
         console.print("Faites-les signer, puis « invoke certs.import --file RÉPONSE ».")
@@ -59,7 +59,7 @@ def certs_import(_c: Context, file: list[str]) -> None:
     from citadelle.pki import policy
     from citadelle.pki.site import imports
 
-    with operator("relancez la même commande"), alone("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs"):
         if not file:
             raise CitadelleError("--file : donnez les certificats signés, et leur chaîne.")
         cluster = current_cluster()
@@ -70,7 +70,7 @@ def certs_import(_c: Context, file: list[str]) -> None:
                 grid.add_row(plane, name, plain(policy.subject(chain[-1])), f"{end:%d/%m/%Y}")
         pki.require(cluster)
         console.print(grid)
-        warn(pki.ageing(cluster))
+        warn(pki.renewal_warnings(cluster))
         console.print(f"Autorité des clients : {pki.clients_file(cluster.home)}", soft_wrap=True)
         console.print(APPLY)
 
@@ -85,12 +85,12 @@ def certs_revert(_c: Context, plane: str = "") -> None:
     from citadelle.pki.site import folder, service
     from citadelle.pki.site.folder import Folder
 
-    with operator("relancez la même commande"), alone("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs"):
         cluster = current_cluster()
         every = (Folder(cluster.home, one) for one in _planes(plane))
         used = [one for one in every if one.read(folder.WANTED) or one.read(folder.SERVED)]
         for one in used:
-            service.want(cluster, one, {})
+            service.set_wanted(cluster, one, {})
             authority = pki.clients_file(cluster.home, one.plane)
             warn([f"{one.plane} : ses clients devront connaître {authority}."])
         console.print(APPLY if used else "Rien à faire : le site n'a rien signé ici.")

@@ -13,10 +13,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import (
     JSON,
-    alone,
+    cluster_lock,
     current_cluster,
-    moment,
-    operator,
+    handle_errors,
+    parse_moment,
     warn,
     write_json,
 )
@@ -55,7 +55,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
     from citadelle.backup import backups, repository
     from citadelle.clients import pgbackrest
 
-    with operator(GOES_ON), alone("backup"):
+    with handle_errors(GOES_ON), cluster_lock("backup"):
         cluster = current_cluster()
         backups.require(cluster.topology)
         kind = next((k for k, v in BACKUP_TYPES.items() if v == TYPES.get(folded(kind))), kind)
@@ -64,7 +64,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
         with Steps().step(f"Sauvegarde {kind}") as report:
             backups.take(cluster, BACKUP_TYPES[kind], report, attach=True)
         found = repository.read(pgbackrest.state(cluster.topology))
-        flawed = backups.damage(found) if found.backups[-1].error else ()
+        flawed = backups.damage_warnings(found) if found.backups[-1].error else ()
         _exit_on_problems([*backups.damaged_nodes(cluster.topology, found), *flawed])
 
 
@@ -75,7 +75,7 @@ def backup_list(_c: Context, json: bool = False) -> None:
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         backups.require(cluster.topology)
         leader = Patroni(cluster).leader()
@@ -88,10 +88,10 @@ def backup_list(_c: Context, json: bool = False) -> None:
             write_json({"backups": rows, "problems": problems, **(repository.as_json(found) or {})})
             return
         if found is not None:
-            console.print(backups.listed(found, cluster.settings))
-        untried = list(drilled.warnings(found))
+            console.print(backups.as_table(found, cluster.settings))
+        untried = list(drilled.drill_warnings(found))
         if found and found.backups and not untried:
-            console.print(f"Restauration : {drilled.summary(found)}.")
+            console.print(f"Restauration : {drilled.drill_summary(found)}.")
         for line in mirror.summary(cluster.topology, found):
             console.print(plain(line))
         warn([*_problems(cluster, found), *untried])
@@ -115,10 +115,10 @@ def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> 
     from citadelle.backup import export, fetch
     from citadelle.backup.source import Source
 
-    with operator(export.RESUME), alone("backup.fetch"):
+    with handle_errors(export.RESUME), cluster_lock("backup.fetch"):
         cluster = current_cluster()
         if from_.lower() in ("", *fetch.ROLES):
-            then = moment(cluster, "--at", at) if at else None
+            then = parse_moment(cluster, "--at", at) if at else None
             fetch.run(cluster, Steps(), name, from_.lower(), then, typed=at)
         elif name or at:
             raise CitadelleError("--name et --at vont avec sftp ou s3 : un export ne change pas.")
@@ -131,7 +131,7 @@ def backup_export(_c: Context, to: str = "") -> None:
     """Écrire les sauvegardes, chiffrées, et les images sur un disque amovible."""
     from citadelle.backup import export, vault
 
-    with operator(export.RESUME), alone("backup.export"):
+    with handle_errors(export.RESUME), cluster_lock("backup.export"):
         if not to.strip():
             raise CitadelleError("--to : nommez un dossier.")
         cluster = current_cluster()
@@ -150,7 +150,7 @@ def backup_check(_c: Context) -> None:
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
-    with operator():
+    with handle_errors():
         cluster, steps = current_cluster(), Steps()
         topology = cluster.topology
         with steps.step("Archivage, du primaire au dépôt"):
@@ -159,7 +159,7 @@ def backup_check(_c: Context) -> None:
         problems: list[str] = []
         try:
             with steps.step("Recherche des fichiers de chaque sauvegarde"):
-                problems += backups.dropped(topology, segment)
+                problems += backups.dropped_segment_warnings(topology, segment)
                 pgbackrest.check(topology)
         except CitadelleError as error:
             problems.append(str(error))
@@ -175,13 +175,15 @@ def backup_verify(_c: Context) -> None:
     from citadelle.backup import backups, repository
     from citadelle.clients import pgbackrest
 
-    with operator(GOES_ON):
+    with handle_errors(GOES_ON):
         cluster = current_cluster()
         backups.require(cluster.topology)
         with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)
         found = repository.read(pgbackrest.state(cluster.topology))
-        _exit_on_problems([*backups.damage(found), *backups.holes(found, cluster.settings)])
+        _exit_on_problems(
+            [*backups.damage_warnings(found), *backups.gap_warnings(found, cluster.settings)]
+        )
         console.print("Rien n'est abîmé.")
 
 
@@ -192,7 +194,11 @@ def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str
     topology = cluster.topology
     problems = [*backups.warnings(topology, found), *backups.damaged_nodes(topology, found)]
     if found:
-        warn(line for line in backups.strays(found, cluster.settings) if line not in problems)
+        warn(
+            line
+            for line in backups.stray_timeline_warnings(found, cluster.settings)
+            if line not in problems
+        )
     return problems
 
 

@@ -11,14 +11,14 @@ from invoke.tasks import task
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
-from citadelle.commands.numbers import Whole
+from citadelle.commands.numbers import IntOption
 from citadelle.commands.shared import (
     JSON,
-    alone,
+    cluster_lock,
     complete_env,
     create_env,
     current_cluster,
-    operator,
+    handle_errors,
     warn,
     write_json,
 )
@@ -34,24 +34,24 @@ def certs(_c: Context, detail: bool = False) -> None:
     from citadelle.model.validation import inventory_rules
     from citadelle.observe import show
 
-    with operator(), alone("certs"):
+    with handle_errors(), cluster_lock("certs"):
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
         if env_file.outdated(home().env_file)[1]:
             current_cluster()  # validate first, while the earlier release can still read the file
-        if env.place(home()):
+        if env.create_inventory(home()):
             console.print("machines.yml créé : tout sur cette machine.")
         if env.needs_migration(home()):
             complete_env()
         cluster = current_cluster()
-        warn(inventory_rules.warned(cluster.topology))
+        warn(inventory_rules.warnings(cluster.topology))
         issued = pki.ensure(cluster)
-        warn(pki.ageing(cluster))
+        warn(pki.renewal_warnings(cluster))
         for line in show.issued(issued, detail=detail):
             console.print(f"  {line}")
         console.print(f"{quantity(len(issued), 'certificat émis')}.")
         console.print(f"Autorité des clients : {pki.clients_file(cluster.home)}")
-        console.print(f"Leurs entrées : {services.write(cluster)}")
+        console.print(f"Leurs entrées : {services.write_pg_service(cluster)}")
 
 
 @task(name="renew")
@@ -64,14 +64,14 @@ def certs_renew(_c: Context) -> None:
     from citadelle.apply import applied, executor
     from citadelle.apply.nodes.node_restart import OperationContext
 
-    with operator("la même commande reprend où elle en était"), alone("certs.renew"):
+    with handle_errors("la même commande reprend où elle en était"), cluster_lock("certs.renew"):
         cluster = current_cluster()
         pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
         applied.refuse_older(cluster)
         issued = pki.ensure(cluster)
-        executor.online(OperationContext(cluster), certificates=True)
+        executor.apply_online(OperationContext(cluster), certificates=True)
         console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service.")
-        warn(pki.ageing(cluster))
+        warn(pki.renewal_warnings(cluster))
 
 
 @task(name="timer", help={"to": "Dossier des unités ; /etc/systemd/system sinon."})
@@ -79,7 +79,7 @@ def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
     """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
     from citadelle.deploy import systemd
 
-    with operator():
+    with handle_errors():
         service, timer = systemd.write_renewal(current_cluster(), Path(to))
         console.print(
             f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
@@ -94,7 +94,7 @@ def certs_list(_c: Context, detail: bool = False, json: bool = False) -> None:
     from citadelle import pki
     from citadelle.observe import show
 
-    with operator():
+    with handle_errors():
         rows = pki.rows(current_cluster())
         if json:
             write_json({"certificates": [vars(row) for row in rows]})
@@ -103,11 +103,11 @@ def certs_list(_c: Context, detail: bool = False, json: bool = False) -> None:
 
 
 @task(name="check", help={"days": "Signaler ce qui expire dans ce nombre de jours."})
-def certs_check(_c: Context, days: int = Whole(15)) -> None:
+def certs_check(_c: Context, days: int = IntOption(15)) -> None:
     """Contrôler chaînes, noms, clés et dates ; code 1 si un défaut."""
     from citadelle import pki
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         found = pki.problems(cluster, days)
         for problem in found:

@@ -12,8 +12,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.commands import profile as profile_
-from citadelle.commands.numbers import Number, Whole
-from citadelle.commands.shared import FAULTS, confirm, current_cluster, on_one_machine, operator
+from citadelle.commands.numbers import FloatOption, IntOption
+from citadelle.commands.shared import (
+    FAULTS_ADVICE,
+    confirm,
+    current_cluster,
+    handle_errors,
+    require_one_machine,
+)
 
 
 @task(name="list")
@@ -40,8 +46,8 @@ def chaos_run(  # the command's options
     _c: Context,
     fault: str = "",
     all: bool = False,  # noqa: A002  # the option's name
-    runs: int = Whole(1),
-    duration: float = Number(0.0),
+    runs: int = IntOption(1),
+    duration: float = FloatOption(0.0),
     yes: bool = False,
     fencer: bool = False,
     profile: str = profile_.SIMPLE,
@@ -52,9 +58,9 @@ def chaos_run(  # the command's options
     """
     from citadelle.lab.faults import command
 
-    with operator():
-        faults = command.chosen(fault, everything=all)
-        cluster = on_one_machine(current_cluster(), FAULTS)
+    with handle_errors():
+        faults = command.select_faults(fault, everything=all)
+        cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
         databases = profile_.databases(profile, cluster, "chaos.run")
         asked = f"{quantity(len(faults), 'panne')} sur « {cluster.name} ». Tapez son nom : "
         if not yes:
@@ -73,7 +79,11 @@ def chaos_run(  # the command's options
     },
 )
 def chaos_soak(
-    _c: Context, minutes: int = Whole(60), seed: int = Whole(0), fault: str = "", yes: bool = False
+    _c: Context,
+    minutes: int = IntOption(60),
+    seed: int = IntOption(0),
+    fault: str = "",
+    yes: bool = False,
 ) -> None:
     """Tirer des pannes au hasard sous la charge mixte, une heure durant.
 
@@ -81,11 +91,11 @@ def chaos_soak(
     """
     from citadelle.lab.faults import command, soak
 
-    with operator():
+    with handle_errors():
         if minutes < 1:
             raise CitadelleError("--minutes : au moins 1.")
-        faults = command.chosen(fault, everything=False) if fault else soak.UNAIDED
-        cluster = on_one_machine(current_cluster(), FAULTS)
+        faults = command.select_faults(fault, everything=False) if fault else soak.UNAIDED
+        cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
         databases = profile_.databases("mixte", cluster, "chaos.soak")
         if not yes:
             asked = f"{minutes} min de pannes sur « {cluster.name} ». Tapez son nom : "
@@ -102,6 +112,6 @@ def chaos_restore(_c: Context) -> None:
     """Défaire toute panne provoquée, après un arrêt brutal."""
     from citadelle.lab.faults import command
 
-    with operator():
+    with handle_errors():
         if not command.restore(current_cluster()):
             raise Exit("Tout n'a pas pu être défait (voir ci-dessus).", code=1)

@@ -19,12 +19,12 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
-    alone,
+    cluster_lock,
     complete_env,
     confirm,
     create_env,
     current_cluster,
-    operator,
+    handle_errors,
     warn,
     write_json,
 )
@@ -43,8 +43,8 @@ def env_(_c: Context) -> None:
     """
     from citadelle.model import env
 
-    with operator(), alone("env"):
-        if env.place(home()):
+    with handle_errors(), cluster_lock("env"):
+        if env.create_inventory(home()):
             console.print("machines.yml créé : les machines et leurs nœuds. Relisez-le.")
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard. Relisez-le.")
@@ -61,7 +61,7 @@ def build(_c: Context) -> None:
     from citadelle.deploy import image_build, images
     from citadelle.observe import show
 
-    with operator(), alone("build"):
+    with handle_errors(), cluster_lock("build"):
         cluster = current_cluster()
         engine.require()
         pki.require(cluster)
@@ -78,7 +78,7 @@ def start(_c: Context) -> None:
     """
     from citadelle.apply import restart_stopped
 
-    with operator(), alone("start"):
+    with handle_errors(), cluster_lock("start"):
         if left := restart_stopped.start(current_cluster(), Steps()):
             console.print(f"[red]✘[/] Arrêtés, laissés : {', '.join(left)} (« invoke up »).")
             raise Exit("", code=1)
@@ -98,7 +98,7 @@ def down(_c: Context) -> None:
     """Arrêter le cluster ; les données restent."""
     from citadelle.apply import teardown
 
-    with operator(), alone("down"), Steps().step("Arrêt"):
+    with handle_errors(), cluster_lock("down"), Steps().step("Arrêt"):
         teardown.down(current_cluster())
 
 
@@ -115,7 +115,7 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
     from citadelle.apply import teardown
     from citadelle.observe.operations import dr_state, upgrade_state
 
-    with operator(), alone("destroy"):
+    with handle_errors(), cluster_lock("destroy"):
         cluster = current_cluster(namesake=True)  # objects are removed by CA fingerprint
         name, authority = cluster.name, ca or pki.fingerprint(cluster.home)
         if not yes:
@@ -142,7 +142,7 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     from citadelle.apply.plan import planner
     from citadelle.observe import status
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         if watch:
             _watch(cluster)
@@ -165,7 +165,7 @@ def doctor(_c: Context, json: bool = False) -> None:
     from citadelle.observe import doctor as doctor_
     from citadelle.observe import status, vitals
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         seen = status.observe(cluster)
         if not seen.leader:
@@ -175,7 +175,7 @@ def doctor(_c: Context, json: bool = False) -> None:
             found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
         except CitadelleError as error:
             raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
-        unkept = kept_images.warnings(cluster) if cluster.topology.backup else ()
+        unkept = kept_images.export_warnings(cluster) if cluster.topology.backup else ()
         found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
         if json:
             write_json(
@@ -213,7 +213,7 @@ def restart(_c: Context, node: str) -> None:
     """Redémarrer un nœud et attendre que le cluster soit sain."""
     from citadelle.apply import bootstrap
 
-    with operator(), alone("restart"), Steps().step(f"Redémarrage de {node}"):
+    with handle_errors(), cluster_lock("restart"), Steps().step(f"Redémarrage de {node}"):
         bootstrap.restart(current_cluster(), node)
 
 
@@ -234,9 +234,9 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
             asked = f"Données et journal de {node} perdus. Tapez son nom : "
             confirm(asked, node, "Rien n'a été touché.")
 
-    with operator(), alone("node.remove"):
+    with handle_errors(), cluster_lock("node.remove"):
         cluster = current_cluster()
-        bootstrap.report(cluster, leave.remove(cluster, node, confirmed))
+        bootstrap.show_summary(cluster, leave.remove(cluster, node, confirmed))
 
 
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})
@@ -245,7 +245,7 @@ def render(_c: Context, node: str = "", file: str = "") -> None:
     from citadelle.apply import applied
     from citadelle.observe import show
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         applied.refuse_unlimited(cluster)
         sys.stdout.write(show.rendered(cluster, node, file))

@@ -10,7 +10,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import alone, current_cluster, hidden, operator, warn
+from citadelle.commands.shared import ask_secret, cluster_lock, current_cluster, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -50,20 +50,20 @@ def db_add(
     from citadelle.databases import accounts
     from citadelle.model.parsing import variables
 
-    with operator("la même commande reprend où elle en était"), alone("db.add"):
+    with handle_errors("la même commande reprend où elle en était"), cluster_lock("db.add"):
         wanted = [word for words in extension or () for word in variables.listed(words)]
         keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
         keys |= {"pool_mode": pool_mode, "pool_size": pool_size, "lc_collate": lc_collate}
-        cluster = declare(current_cluster(), name := named(name), keys)
+        cluster = declare(current_cluster(), name := valid_name(name), keys)
         role = cluster.settings.databases[name]
-        if accounts.may_enter(cluster.topology, Patroni(cluster).require_leader(), role):
+        if accounts.can_log_in(cluster.topology, Patroni(cluster).require_leader(), role):
             new = "« invoke db.password » en donne un autre"
             console.print(plain(f"« {role} » existe déjà, et garde son mot de passe ; {new}."))
         else:
             give_password(cluster, name, role)
 
 
-def named(name: str) -> str:
+def valid_name(name: str) -> str:
     """Return the name as databases.yml spells it; raise CitadelleError if it is invalid."""
     from citadelle.model.catalog import catalog_file
 
@@ -90,7 +90,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     leader = Patroni(cluster).require_leader()
     if name not in cluster.settings.databases:
         future = catalog_edit.added(cluster, name, given)[1]
-        found = declared.look(cluster.topology, leader)
+        found = declared.observe(cluster.topology, leader)
         if "owner" not in given and name in found.roles and name not in found.databases:
             raise CitadelleError(
                 f"PostgreSQL a déjà un rôle « {name} » : --owner dit à qui sera cette base."
@@ -103,8 +103,8 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
         raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")
-    executor.online(OperationContext(cluster))
-    found = declared.look(cluster.topology, leader)
+    executor.apply_online(OperationContext(cluster))
+    found = declared.observe(cluster.topology, leader)
     if name not in found.databases:
         raise CitadelleError("\n".join(state.lost(cluster.settings, found)))
     return cluster
@@ -127,18 +127,18 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts, declared
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
-        base, role = _account(cluster, named(name), of_base=second or reader)
+        base, role = _account(cluster, valid_name(name), of_base=second or reader)
         leader = Patroni(cluster).require_leader()
-        if role not in declared.look(cluster.topology, leader).roles:
+        if role not in declared.observe(cluster.topology, leader).roles:
             raise CitadelleError(f"« {role} » n'existe pas encore : « invoke up » le crée.")
         if second:
-            role = accounts.make_second(cluster.topology, leader, role)
+            role = accounts.create_second_account(cluster.topology, leader, role)
         elif reader:
-            role = accounts.make_reader(cluster.topology, leader, base)
+            role = accounts.create_reader_account(cluster.topology, leader, base)
         # A read-only account is given the replicas' URLs.
         give_password(cluster, base, role, "_ro" if reader else "")
 
@@ -186,7 +186,7 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
     from citadelle.databases import extensions
     from citadelle.model.catalog import FILE, Extension
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
         known = extensions.available(cluster.topology, leader)
@@ -202,7 +202,7 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
             )
         if name == "pg_cron":
             raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
-        wanted = Extension(name, named(schema) if schema else "")
+        wanted = Extension(name, valid_name(schema) if schema else "")
         found = extensions.create(cluster.topology, leader, base, s.databases[base], [wanted])
         console.print(plain(f"{name} est dans le schéma « {found[name]} » de « {base} »."))
 
@@ -221,17 +221,17 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
     from citadelle.clients.postgres import run_sql
     from citadelle.databases import declared, slots, state
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
-        found = declared.look(cluster.topology, leader)
+        found = declared.observe(cluster.topology, leader)
         if name not in found.slots and (state.SLOT, name) not in found.applied:
             known = ", ".join(found.slots) or "aucun"
             raise CitadelleError(f"Pas un slot logique : {name} (connus : {known}).")
         if drop:
             slots.drop(cluster.topology, leader, name)
-            run_sql(cluster.topology, leader, declared.forgetting((state.SLOT, name)))
-        console.print(plain(slots.described(cluster.topology, leader, name)), soft_wrap=True)
+            run_sql(cluster.topology, leader, declared.forget_sql((state.SLOT, name)))
+        console.print(plain(slots.describe(cluster.topology, leader, name)), soft_wrap=True)
 
 
 @task(
@@ -254,7 +254,7 @@ def db_import(
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import comparison, imports
 
-    with operator("une copie commencée continue, et la même commande la suit"):
+    with handle_errors("une copie commencée continue, et la même commande la suit"):
         cluster = current_cluster()
         if name not in cluster.settings.databases:
             known = ", ".join(cluster.settings.databases)
@@ -268,7 +268,7 @@ def db_import(
                     "Aucun chemin vers l'autre serveur : IMPORT_ADDRESS dans .env, puis "
                     "« invoke up »."
                 )
-            password = hidden(f"Mot de passe de « {imports.THERE} », là-bas : ")
+            password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
             found.begin(source or name, password, warn)
         if abandon:
             found.leave()
@@ -300,8 +300,8 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
     from citadelle.databases import accounts, listing
     from citadelle.model import env
 
-    password, s = env.draw(), cluster.settings
-    accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
+    password, s = env.generate_secret(), cluster.settings
+    accounts.set_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
     urls = {way: one["url"] for way, one in listing.addresses(cluster, name, role).items()}
     lines = [
         f"Base : {name}, utilisateur : {role}",

@@ -15,7 +15,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import current_cluster, finish, operator, warn
+from citadelle.commands.shared import current_cluster, exit_with, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.base import pages
@@ -40,7 +40,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
     from citadelle.clients.patroni import Patroni
     from citadelle.observe import activity
 
-    with operator("rien n'a été changé"):
+    with handle_errors("rien n'a été changé"):
         cluster = current_cluster()
         if node and node not in cluster.pg:
             raise CitadelleError(f"PostgreSQL inconnu : {node}. Connus : {', '.join(cluster.pg)}.")
@@ -55,7 +55,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
             activity.require_database(cluster.topology, node, base)
         if sys.stdin.isatty() and sys.stdout.isatty():
             console.print(f"{node} : {KEYS}")
-            finish(activity.follow(cluster, node, base))
+            exit_with(activity.follow(cluster, node, base))
         listing = "\n".join(map(str, found)) or f"{node} : aucune session active."
         sys.stdout.write(f"{listing}\n")
 
@@ -76,9 +76,9 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
     from citadelle.deploy import containers
     from citadelle.observe import pgbadger, trail
 
-    with operator("aucun rapport n'a été écrit"):
-        start, cluster, steps = trail.since(since), current_cluster(), Steps()
-        silent = containers.silent(cluster, cluster.pg)
+    with handle_errors("aucun rapport n'a été écrit"):
+        start, cluster, steps = trail.parse_since(since), current_cluster(), Steps()
+        silent = containers.unreachable(cluster, cluster.pg)
         if dict(cluster.settings.pg_settings).get(THRESHOLD, "-1").startswith("-"):
             warn([NO_THRESHOLD])
         path = pages.REPORTS / "pgbadger.html"

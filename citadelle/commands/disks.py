@@ -9,7 +9,7 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import count
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import alone, confirm, current_cluster, operator
+from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.clients.disk_volumes import Store
@@ -30,13 +30,13 @@ def disks_list(_c: Context) -> None:
     from citadelle.apply.nodes import disk_moves
     from citadelle.deploy import disk_checks
 
-    with operator():
+    with handle_errors():
         cluster, numbers = current_cluster(), ("Mio", "Mio libres")
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
         for own in _stores(cluster):
-            places = own.places()
-            for volume in (*disk_checks.movable(cluster, own.machine), *disk_moves.formers(own)):
-                if (place := places.get(volume)) is None:
+            locations = own.locations()
+            for volume in (*disk_checks.movable(cluster, own.machine), *disk_moves.leftovers(own)):
+                if (place := locations.get(volume)) is None:
                     continue
                 there = not place or volume in own.survey(place).folders
                 sizes = [count(n >> 20) for n in own.measure(volume)] if there else ["absent", ""]
@@ -49,9 +49,9 @@ def disks_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les anciennes copies des volumes déplacés."""
     from citadelle.apply.nodes import disk_moves
 
-    with operator(), alone("disks.forget"):
+    with handle_errors(), cluster_lock("disks.forget"):
         cluster = current_cluster()
-        if not (found := [name for own in _stores(cluster) for name in disk_moves.formers(own)]):
+        if not (found := [name for own in _stores(cluster) for name in disk_moves.leftovers(own)]):
             console.print("Aucune ancienne copie.")
             return
         if not yes:
@@ -75,7 +75,7 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
         if not yes:
             confirm("Tapez le nom du nœud : ", node, "Rien n'a été touché.")
 
-    with operator(), alone("disks.accept"):
+    with handle_errors(), cluster_lock("disks.accept"):
         cluster = current_cluster()
         bootstrap.require_known(cluster.topology, node)
         disk_moves.accept(cluster, node, confirmed)

@@ -10,14 +10,14 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import Whole
+from citadelle.commands.numbers import IntOption
 from citadelle.commands.shared import (
-    FAULTS,
-    alone,
+    FAULTS_ADVICE,
+    cluster_lock,
     confirm,
     current_cluster,
-    on_one_machine,
-    operator,
+    handle_errors,
+    require_one_machine,
 )
 
 if TYPE_CHECKING:
@@ -60,18 +60,18 @@ def promote(
     from citadelle.recovery.dr import promote as promote_
     from citadelle.recovery.dr import takeover_plan
 
-    with operator(RESUME):
+    with handle_errors(RESUME):
         cluster = current_cluster()
-        node = node or takeover_plan.only_node(cluster.topology)
+        node = node or takeover_plan.default_candidate(cluster.topology)
         if plan:
             found = promote_.prepare(cluster, node)
             takeover_plan.show(found)
-            for reason in (*found.wrong, *found.living):
+            for reason in (*found.blockers, *found.living):
                 console.print(f"[red]✘[/] {plain(reason)}")
-            if found.wrong or found.living:
+            if found.blockers or found.living:
                 raise Exit("", code=1)
             return
-        with alone("dr.promote"):
+        with cluster_lock("dr.promote"):
             promote_.show(
                 promote_.run(cluster, Steps(), node, _ask(confirm), although_alive=although_alive)
             )
@@ -91,7 +91,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     """
     from citadelle.recovery.dr import failback as failback_
 
-    with operator(RESUME), alone("dr.failback"):
+    with handle_errors(RESUME), cluster_lock("dr.failback"):
         cluster = current_cluster()
         failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))
 
@@ -100,16 +100,16 @@ def _drill(name: str, yes: bool, runs: int = 1) -> None:
     """Show a drill's plan, get it confirmed, run it and report the outcome."""
     from citadelle.lab.faults import command, drills
 
-    with operator():
-        (fault,) = command.chosen(name, everything=False)
+    with handle_errors():
+        (fault,) = command.select_faults(name, everything=False)
         cluster = current_cluster()
         if fault is drills.LINK:
-            on_one_machine(cluster, FAULTS)
+            require_one_machine(cluster, FAULTS_ADVICE)
         drills.show(cluster.topology, fault, runs)
         asked = f"Exercice sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
-        with alone("drill") if cluster.topology.several else nullcontext():
+        with cluster_lock("drill") if cluster.topology.several else nullcontext():
             survived = command.play(cluster, [fault], runs, None)
         if not survived:
             raise Exit("L'exercice n'a pas été tenu (voir ci-dessus).", code=1)
@@ -122,7 +122,7 @@ def drill_remote(_c: Context, yes: bool = False) -> None:
 
 
 @task(name="node", help={"yes": YES, "runs": "Nombre d'essais."})
-def drill_node(_c: Context, yes: bool = False, runs: int = Whole(1)) -> None:
+def drill_node(_c: Context, yes: bool = False, runs: int = IntOption(1)) -> None:
     """Exercice : perdre le primaire ; l'autre nœud du centre prend le relais.
 
     Exemple : invoke drill.node --runs 10

@@ -20,7 +20,7 @@ from citadelle.databases import accounts, declared
 from citadelle.databases.dump import dumpall_text, load_state, loader, loading, transfer
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall_plan import Plan
-from citadelle.databases.dump.load_job import Lines, LoadJob, Outcome, Tell
+from citadelle.databases.dump.load_job import Lines, LoadJob, Outcome, Report
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
@@ -31,10 +31,10 @@ MARKED = "FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = {}"
 SETTINGS = "SELECT lower(name), context = 'user' FROM pg_settings;"
 
 
-class Load:
+class DumpallLoad:
     """One load. Its roles carry a marker comment until the end, so that a rerun reuses them."""
 
-    def __init__(self, cluster: Cluster, lines: Callable[[Tell], Lines], command: str) -> None:
+    def __init__(self, cluster: Cluster, lines: Callable[[Report], Lines], command: str) -> None:
         self.cluster, self.topology, self.lines, self.command = (
             cluster,
             cluster.topology,
@@ -45,7 +45,7 @@ class Load:
         self.mark = f"Citadelle : pg_dumpall {hashlib.sha256(command.encode()).hexdigest()[:16]}"
         self.marked = MARKED.format(literal(self.mark))
         loader.clear(self.topology, self.leader)
-        self.there = declared.look(self.topology, self.leader)
+        self.there = declared.observe(self.topology, self.leader)
 
     def run(self, *, yes: bool) -> None:
         """List what is skipped and load the rest; exit with code 1 if a database was skipped."""
@@ -115,18 +115,18 @@ class Load:
         if future.settings.declared != self.cluster.settings.declared:
             declared.check(future.topology, self.leader)
             planner.refuse_pending(self.cluster)
-        transfer.require_room(self.topology, sum(one.size for one in todo))
+        transfer.require_free_space(self.topology, sum(one.size for one in todo))
         for one in todo:
             target = future.settings.catalog.database(one.name)
             warn(
                 f"{one.name} : {warning}"
-                for warning in loading.announced(self.topology, self.leader, target, one)
+                for warning in loading.locale_warnings(self.topology, self.leader, target, one)
             )
         return future
 
     def _load_databases(self, plan: Plan, future: Cluster) -> None:
         if plan.roles.keys() - self.there.roles.keys():
-            self._sql(f"{accounts.UNSEEN}{plan.creation(self.mark)}")
+            self._sql(f"{accounts.HIDE_FROM_LOGS}{plan.creation(self.mark)}")
         with Steps().step("Chargement des bases") as report, closing(self.lines(report)) as sql:
             for one, (_, dump) in zip(plan.server.databases, dumpall_text.parts(sql), strict=False):
                 if dump and one in plan.taken and not self._loaded(one.name):
@@ -138,7 +138,7 @@ class Load:
 
     def _declare(self, plan: Plan) -> None:
         cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
-        executor.online(OperationContext(cluster))
+        executor.apply_online(OperationContext(cluster))
         for one in plan.taken:
             if not (outcome := self._loaded(one.name)):
                 raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")

@@ -11,7 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import quantity, size
 from citadelle.base.progress import Steps, console, plain, table
-from citadelle.commands.shared import JSON, current_cluster, operator, write_json
+from citadelle.commands.shared import JSON, current_cluster, handle_errors, write_json
 
 TITLES = {
     "session": "Par PgBouncer, pour tout logiciel",
@@ -28,8 +28,8 @@ def db_list(_c: Context, json: bool = False) -> None:
     """Montrer les bases : taille, rôles, connexions."""
     from citadelle.databases import listing
 
-    with operator():
-        found = listing.look(current_cluster())
+    with handle_errors():
+        found = listing.describe(current_cluster())
         if json:
             write_json({"databases": found})
             return
@@ -57,9 +57,9 @@ def db_show(_c: Context, name: str, json: bool = False) -> None:
     from citadelle.databases import listing
     from citadelle.observe import show
 
-    with operator():
-        name = show.declared((cluster := current_cluster()).settings, name)
-        one = next(one for one in listing.look(cluster) if one["name"] == name)
+    with handle_errors():
+        name = show.declared_database((cluster := current_cluster()).settings, name)
+        one = next(one for one in listing.describe(cluster) if one["name"] == name)
         if json:
             write_json(one)
         else:
@@ -100,8 +100,8 @@ def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
     from citadelle.databases.source import Source
     from citadelle.observe import show
 
-    with operator("aucun fichier n'est à moitié écrit"):
-        name = show.declared(s := (cluster := current_cluster()).settings, name)
+    with handle_errors("aucun fichier n'est à moitié écrit"):
+        name = show.declared_database(s := (cluster := current_cluster()).settings, name)
         path = Path(to).expanduser()
         writer.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
         source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)

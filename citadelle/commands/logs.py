@@ -11,7 +11,7 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
-from citadelle.commands.shared import current_cluster, operator, require_container
+from citadelle.commands.shared import current_cluster, handle_errors, require_container
 from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
 if TYPE_CHECKING:
@@ -25,12 +25,12 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
     from citadelle.deploy import compose
     from citadelle.observe import show
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         if node:
             require_container(cluster, node)
         compose.ensure(cluster)
-        names = show.writers(node) or cluster.topology.container_names
+        names = show.log_containers(node) or cluster.topology.container_names
         services = [*map(cluster.topology.service, names)]
 
         def print_logs(machine: Machine) -> None:
@@ -75,14 +75,14 @@ def trace(
     from citadelle.deploy import containers
     from citadelle.observe import trail
 
-    with operator():
+    with handle_errors():
         known = (*KINDS.values(), REFUSAL)
         if kind and kind not in known:
             raise CitadelleError(f"« {kind} » : attendu {', '.join(known)}.")
         cluster = current_cluster()
-        silent = containers.silent(cluster, cluster.pg)
+        silent = containers.unreachable(cluster, cluster.pg)
         nodes = [node for node in cluster.pg if node not in silent]
-        for act in trail.search(cluster, trail.since(since), user, nodes):
+        for act in trail.search(cluster, trail.parse_since(since), user, nodes):
             chosen = kind in ("", act.kind) and base in ("", act.entry.get("dbname"))
             chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
             if chosen and about in f"{act.target} {act.text}":

@@ -11,7 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import current_cluster, hidden, operator
+from citadelle.commands.shared import ask_secret, current_cluster, handle_errors
 
 
 @task(name="check")
@@ -23,9 +23,9 @@ def machines_check(_c: Context) -> None:
     """
     from citadelle.machines import fitness
 
-    with operator("rien n'a été changé"):
+    with handle_errors("rien n'a été changé"):
         found = fitness.check(current_cluster(), Steps())
-        console.print(fitness.show(found))
+        console.print(fitness.as_table(found))
         if any(one.problems for one in found.values()):
             raise Exit("", code=1)
 
@@ -39,7 +39,7 @@ def machines_prepare(_c: Context, yes: bool = False) -> None:
     from citadelle.clients import sudo
     from citadelle.machines import prepare
 
-    with operator("relancez la même commande, qui reprend où elle en était"):
+    with handle_errors("relancez la même commande, qui reprend où elle en était"):
         missing = prepare.plans([*current_cluster().topology.machines])
         if not missing:
             console.print("Rien à faire : chaque machine a un Docker qui répond.")
@@ -48,7 +48,7 @@ def machines_prepare(_c: Context, yes: bool = False) -> None:
             console.print(f"[bold]{machine.name}[/]\n{plain(plan)}")
         if not yes and input("Continuer ? [o/N] ").strip().lower()[:1] not in ("o", "y"):
             raise Exit("Rien n'a été changé.", code=2)
-        prepare.install(sudo.obtain(missing, hidden), Steps())
+        prepare.install(sudo.obtain_sudo(missing, ask_secret), Steps())
 
 
 @task(help={"form": "csv, nftables ou firewalld ; un tableau sinon."})
@@ -58,15 +58,15 @@ def flows(_c: Context, form: str = "") -> None:
     Exemple : invoke flows --form csv > flux.csv
     """
     from citadelle.machines import matrix
-    from citadelle.model.network.firewall import with_vip
+    from citadelle.model.network.firewall import open_ports_with_vip
 
     firewalls = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
-    with operator():
-        found = with_vip(current_cluster().topology)
+    with handle_errors():
+        found = open_ports_with_vip(current_cluster().topology)
         if not form:
-            console.print(matrix.grid(found))
+            console.print(matrix.as_table(found))
         elif form == "csv":
-            sys.stdout.write(matrix.sheet(found))
+            sys.stdout.write(matrix.as_csv(found))
         elif form in firewalls:
             ruled = (endpoint for endpoint in found if endpoint.ruled)
             for _, rows in groupby(ruled, key=lambda endpoint: endpoint.machine):

@@ -8,9 +8,16 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.commands.numbers import Whole
-from citadelle.commands.rolling import DRAIN, PATIENCE, patience
-from citadelle.commands.shared import alone, confirm, current_cluster, hidden, operator, warn
+from citadelle.commands.numbers import IntOption
+from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
+from citadelle.commands.shared import (
+    ask_secret,
+    cluster_lock,
+    confirm,
+    current_cluster,
+    handle_errors,
+    warn,
+)
 
 AGAIN = "la même commande reprend, « invoke machines.resume » annule"
 SILENCE_HOURS = 4
@@ -22,17 +29,17 @@ SILENCE_HOURS = 4
         "machine": "Machine de machines.yml.",
         "plan": "Dire ce qui se passerait, sans rien changer.",
         "hours": "Heures de silence pour ses alertes.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     },
 )
 def machines_drain(
     _c: Context,
     machine: str,
     plan: bool = False,
-    hours: int = Whole(SILENCE_HOURS),
-    drain: int = Whole(DRAIN_SECONDS),
-    wait: int = Whole(WAIT_SECONDS),
+    hours: int = IntOption(SILENCE_HOURS),
+    drain: int = IntOption(DRAIN_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Vider une machine pour sa maintenance, sans coupure.
@@ -44,17 +51,19 @@ def machines_drain(
     from citadelle.apply.plan import planner
     from citadelle.observe.operations import maintenance_state
 
-    with operator(AGAIN):
+    with handle_errors(AGAIN):
         if hours < 0:
             raise CitadelleError("--hours : un nombre d'heures, 0 ou plus.")
-        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(
+            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+        )
         if plan:
             planner.show(actions := maintenance.plan(work.cluster, machine))
             console.print("Rien n'a été changé." if actions else "Rien à faire.")
             return
-        with alone("machines.drain"):
+        with cluster_lock("machines.drain"):
             known = maintenance_state.read(work.cluster)
-            state = known if known and known.machine == machine else maintenance.begun(machine)
+            state = known if known and known.machine == machine else maintenance.new_record(machine)
             maintenance.drain(work, state, hours)
         warn(work.notes)
         console.print(f"{machine} peut s'arrêter. Ensuite : « invoke machines.resume ».")
@@ -71,7 +80,7 @@ def machines_resume(_c: Context, machine: str = "") -> None:
     from citadelle.observe import status
     from citadelle.observe.operations import maintenance_state
 
-    with operator("la même commande reprend"), alone("machines.resume"):
+    with handle_errors("la même commande reprend"), cluster_lock("machines.resume"):
         work = OperationContext(current_cluster())
         if (state := maintenance.recorded(work.cluster, machine)) is None:
             status.health(work.cluster).require()
@@ -91,17 +100,17 @@ def machines_resume(_c: Context, machine: str = "") -> None:
         "machine": "Une seule machine ; toutes sinon.",
         "yes": "Ne pas demander de confirmation.",
         "minutes": "Attente du retour de chaque machine.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     },
 )
 def machines_reboot(
     _c: Context,
     machine: str = "",
     yes: bool = False,
-    minutes: int = Whole(30),
-    drain: int = Whole(DRAIN_SECONDS),
-    wait: int = Whole(WAIT_SECONDS),
+    minutes: int = IntOption(30),
+    drain: int = IntOption(DRAIN_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Redémarrer les machines une à une, sans coupure.
@@ -112,16 +121,20 @@ def machines_reboot(
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import sudo
 
-    with operator(AGAIN):
+    with handle_errors(AGAIN):
         if minutes < 1:
             raise CitadelleError("--minutes : au moins 1.")
-        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
-        reboot.await_last(work, minutes)
-        machines = reboot.remaining(work.cluster, machine)
+        work = OperationContext(
+            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+        )
+        reboot.await_last_reboot(work, minutes)
+        machines = reboot.machines_to_reboot(work.cluster, machine)
         names = ", ".join(one.name for one in machines)
         if not yes:
             confirm(f"Redémarrer {names} ? Tapez « oui » : ", "oui", "Rien n'a été touché.")
-        roots = sudo.obtain(machines, hidden)
-        reboot.Reboot(work, roots, lambda: alone("machines.reboot"), minutes, SILENCE_HOURS).run()
+        roots = sudo.obtain_sudo(machines, ask_secret)
+        reboot.Reboot(
+            work, roots, lambda: cluster_lock("machines.reboot"), minutes, SILENCE_HOURS
+        ).run()
         warn(work.notes)
         console.print(f"Redémarrées, et en service : {names}.")

@@ -11,10 +11,10 @@ import math
 from invoke.exceptions import Exit
 
 
-class Whole(int):
+class IntOption(int):
     """An integer option; an invalid value exits with a message and code 2."""
 
-    def __new__(cls, value: str | int) -> Whole:
+    def __new__(cls, value: str | int) -> IntOption:
         """Parse the command-line value."""
         try:
             return super().__new__(cls, value)
@@ -22,10 +22,10 @@ class Whole(int):
             raise _invalid(value, "un nombre entier (comme 30)") from None
 
 
-class Number(float):
+class FloatOption(float):
     """A finite decimal option; an invalid value exits with a message and code 2."""
 
-    def __new__(cls, value: str | float) -> Number:
+    def __new__(cls, value: str | float) -> FloatOption:
         """Parse the command-line value."""
         try:
             found = super().__new__(cls, value)

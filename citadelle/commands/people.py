@@ -7,7 +7,7 @@ from invoke.tasks import task
 
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
-from citadelle.commands.shared import current_cluster, operator
+from citadelle.commands.shared import current_cluster, handle_errors
 
 
 @task(name="rights")
@@ -22,7 +22,7 @@ def db_rights(_c: Context) -> None:
     from citadelle.observe import rights
     from citadelle.observe.rights import rights_report
 
-    with operator():
+    with handle_errors():
         # Delete the previous review first, so that it cannot pass for the result of a failed run.
         pages.forget(pages.REPORTS, rights_report.STEM)
         (pages.REPORTS / f"{rights_report.STEM}.csv").unlink(missing_ok=True)

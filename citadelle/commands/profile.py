@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from citadelle.base.errors import CitadelleError
-from citadelle.commands.shared import alone
+from citadelle.commands.shared import cluster_lock
 
 if TYPE_CHECKING:
     from citadelle.lab.load.mixed_databases import Databases
@@ -26,4 +26,4 @@ def databases(
     name = profile.strip().lower()
     if name not in (SIMPLE, *MIXED):
         raise CitadelleError(f"--profile : « {profile} » inconnu ({SIMPLE}, {MIXED[0]}).")
-    return nullcontext() if name == SIMPLE else provisioned(cluster, partial(alone, task))
+    return nullcontext() if name == SIMPLE else provisioned(cluster, partial(cluster_lock, task))

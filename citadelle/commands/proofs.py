@@ -13,8 +13,14 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import SITE
 from citadelle.commands import profile as profile_
-from citadelle.commands.numbers import Number, Whole
-from citadelle.commands.shared import alone, confirm, current_cluster, on_one_machine, operator
+from citadelle.commands.numbers import FloatOption, IntOption
+from citadelle.commands.shared import (
+    cluster_lock,
+    confirm,
+    current_cluster,
+    handle_errors,
+    require_one_machine,
+)
 from citadelle.lab.load import load_plan
 
 
@@ -30,11 +36,11 @@ from citadelle.lab.load import load_plan
 )
 def bench(
     _c: Context,
-    clients: int = Whole(16),
-    seconds: int = Whole(5),
-    rounds: int = Whole(3),
+    clients: int = IntOption(16),
+    seconds: int = IntOption(5),
+    rounds: int = IntOption(3),
     many: bool = False,
-    backup: int = Whole(0),
+    backup: int = IntOption(0),
     yes: bool = False,
 ) -> None:
     """Mesurer chaque chemin par rapport au TLS direct.
@@ -44,13 +50,13 @@ def bench(
     """
     from citadelle.lab.bench import report, run, saved
 
-    with operator(), alone("bench") if backup else contextlib.nullcontext():
+    with handle_errors(), cluster_lock("bench") if backup else contextlib.nullcontext():
         cluster = current_cluster()
         if cluster.topology.several and not (yes or backup):
             asked = f"« {cluster.name} » sera saturé plusieurs minutes. Tapez son nom : "
             confirm(asked, cluster.name, "Rien n'a été mesuré.")
         if backup:
-            on_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
+            require_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
             found, stem = saved.run(cluster, backup, rounds), "bench_backup"
         elif many:
             found, stem = run.many(cluster, seconds, rounds), "bench_many"
@@ -76,15 +82,15 @@ def bench(
 )
 def stress(
     _c: Context,
-    threads: int = Whole(8),
-    pause: float = Number(0.0),
-    duration: float = Number(60.0),
-    requests: int = Whole(0),
+    threads: int = IntOption(8),
+    pause: float = FloatOption(0.0),
+    duration: float = FloatOption(60.0),
+    requests: int = IntOption(0),
     mode: str = "rw",
     path: str = "pooled",
-    rate: float = Number(0.0),
+    rate: float = FloatOption(0.0),
     reconnect: bool = False,
-    lifetime: float = Number(load_plan.LIFETIME_SECONDS),
+    lifetime: float = FloatOption(load_plan.LIFETIME_SECONDS),
     fail_on: str = "",
     profile: str = profile_.SIMPLE,
 ) -> None:
@@ -95,7 +101,7 @@ def stress(
     """
     from citadelle.lab.load import run as load_run
 
-    with operator():
+    with handle_errors():
         plan = load_plan.from_options(
             threads=threads,
             pause=pause,
@@ -126,7 +132,7 @@ def audit(_c: Context) -> None:
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
 
-    with operator():
+    with handle_errors():
         # A refused run must not leave another one's report behind as if it were its own.
         pages.forget(REPORTS, audit_report.STEM)
         found = audit_run.run(current_cluster())
@@ -151,7 +157,7 @@ def prove_wan(
     latency: str = "80ms",
     jitter: str = "20ms",
     loss: str = "2%",
-    duration: float = Number(600.0),
+    duration: float = FloatOption(600.0),
 ) -> None:
     """Montrer que les délais tiennent sur un lien lent.
 
@@ -161,11 +167,11 @@ def prove_wan(
     from citadelle.base.pages import REPORTS
     from citadelle.lab.wan import link, steady
 
-    with operator():
+    with handle_errors():
         line = link.parse(latency, jitter, loss)
         if duration <= 0:
             raise CitadelleError(f"--duration : {duration:g} doit être positif.")
-        cluster = on_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
+        cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
         found = steady.run(cluster, line, duration)
         steady.show(found)
         console.print(f"Rapport : {steady.write(found, REPORTS).relative_to(SITE)}")
@@ -187,10 +193,10 @@ def prove_wire(_c: Context) -> None:
     from citadelle.lab.wire import prove
     from citadelle.lab.wire import report as wire_report
 
-    with operator():
+    with handle_errors():
         pages.forget(REPORTS, wire_report.STEM)
         engine.require()
-        result = prove.on_a_cluster_apart(REPORTS)
+        result = prove.run_in_sandbox(REPORTS)
         console.print(wire_report.table(result))
         writer.show_lines(result.problems)
         console.print("Rapport : reports/wire.html")

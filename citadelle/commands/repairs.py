@@ -9,7 +9,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, printable
 from citadelle.commands import shared
 from citadelle.commands.dr import CONFIRM, YES
-from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
 
 AGAIN = "relancez la même commande"
 
@@ -24,7 +24,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
     from citadelle.recovery.repair import rebuild
 
     def confirmed() -> None:
-        if node in cluster.pg and dcs.QUARANTINE + node in dcs.read(cluster).texts:
+        if node in cluster.pg and dcs.QUARANTINE + node in dcs.read_keys(cluster).texts:
             warn([f"{node} peut avoir la seule copie d'écritures acquittées."])
         if node in cluster.pg and cluster.settings.synchronous_strict == "oui":
             warn(["SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie."])
@@ -32,7 +32,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
             asked = f"Les données de {node} seront effacées. Tapez son nom : "
             shared.confirm(asked, node, "Rien n'a été touché.")
 
-    with operator(AGAIN), alone("node.rebuild"):
+    with handle_errors(AGAIN), cluster_lock("node.rebuild"):
         cluster = current_cluster()
         rebuild.run(cluster, node, confirmed, Steps())
         console.print(f"{node} est de nouveau en service.")
@@ -56,13 +56,13 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
         shown = ", ".join(printable(key[:60]) for key in keys[:3])
         confirmed(f"Clés qui ne sont pas au cluster, à supprimer : {len(keys)} ({shown}…).")
 
-    with operator(AGAIN), alone("etcd.repair"):
+    with handle_errors(AGAIN), cluster_lock("etcd.repair"):
         cluster = current_cluster()
         if reset:
             warning = "Le service sera coupé, et etcd effacé."
-            bootstrap.report(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
+            bootstrap.show_summary(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
         else:
-            etcd_repair_.reclaim(cluster, foreign, Steps())
+            etcd_repair_.reclaim_space(cluster, foreign, Steps())
 
 
 @task(
@@ -84,7 +84,7 @@ def failover(
     from citadelle.observe import diagnosis
     from citadelle.recovery.repair import failover as failover_
 
-    with operator("« invoke status » dit s'il y a un primaire"):
+    with handle_errors("« invoke status » dit s'il y a un primaire"):
         cluster = current_cluster()
         found = failover_.prepare(cluster)
         failover_.show(found)
@@ -94,6 +94,6 @@ def failover(
             return
         if (confirm or input(f"Tapez « {found.sentence} » : ")).strip() != found.sentence:
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
-        with alone("failover"):
+        with cluster_lock("failover"):
             failover_.run(cluster, found, Steps(), archive=not without_archive)
-        warn(diagnosis.quarantined(cluster.topology, dcs.read(cluster)))
+        warn(diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster)))

@@ -16,14 +16,14 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import Whole
+from citadelle.commands.numbers import IntOption
 from citadelle.commands.shared import (
-    alone,
+    ask_secret,
+    cluster_lock,
     confirm,
     current_cluster,
-    hidden,
-    moment,
-    operator,
+    handle_errors,
+    parse_moment,
     warn,
 )
 
@@ -43,9 +43,9 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
     typed, s = " ".join(text.split()), cluster.settings
     if export.lower() in fetch.ROLES:
         raise CitadelleError(f"D'abord « invoke backup.fetch --from {export} », puis sans --from.")
-    to = None if typed.lower() == LATEST else moment(cluster, "--to", text)
+    to = None if typed.lower() == LATEST else parse_moment(cluster, "--to", text)
     if to:
-        console.print(f"Retour au {repository.shown(to, s)} ({s.time_zone}).")
+        console.print(f"Retour au {repository.format_time(to, s)} ({s.time_zone}).")
     return Request(to, typed, Path(export).expanduser().resolve() if export else None)
 
 
@@ -70,7 +70,7 @@ def restore(
     table: str = "",
     from_: str = "",
     base: str = "",
-    timeline: int = Whole(0),
+    timeline: int = IntOption(0),
     yes: bool = False,
     confirm: str = "",
 ) -> None:
@@ -88,7 +88,7 @@ def restore(
     after = (
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
     )
-    with operator(after), alone("restore"):
+    with handle_errors(after), cluster_lock("restore"):
         if table and not aside:
             raise CitadelleError(
                 "--table va avec --aside ; sans lui, c'est tout le cluster, ou toute la base, qui "
@@ -110,19 +110,19 @@ def restore(
         elif base:
             confirmed = partial(_confirm_base, database, agreed=agreed)
             one_database.run(cluster, replace(request, base=database), confirmed, Steps())
-            _report_kept(one_database.of(cluster, database))
+            _report_kept(one_database.swap_of(cluster, database))
             side_copy.drop(cluster)
         else:
             steps = Steps()
             in_place.run(cluster, request, partial(_confirm, cluster, agreed=agreed), steps)
-            bootstrap.report(cluster, steps)
+            bootstrap.show_summary(cluster, steps)
 
 
 def _declared(cluster: Cluster, base: str) -> str:
     from citadelle.observe import show
 
     try:
-        return show.declared(cluster.settings, base)
+        return show.declared_database(cluster.settings, base)
     except CitadelleError as error:
         raise CitadelleError(
             f"{error}\nSi « invoke db.drop » l'a supprimée : déclarez-la de nouveau dans "
@@ -134,20 +134,22 @@ def _restore_table(cluster: Cluster, request: Request, database: str, table: str
     from citadelle.recovery.restore import side_copy
 
     owner = cluster.settings.databases[database]
-    password = "" if owner == cluster.settings.app_user else hidden(f"Mot de passe de {owner} : ")
-    side_copy.bring(cluster, request, Steps())
-    side_copy.require(cluster, request, database)
+    password = (
+        "" if owner == cluster.settings.app_user else ask_secret(f"Mot de passe de {owner} : ")
+    )
+    side_copy.restore(cluster, request, Steps())
+    side_copy.require_database(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):
-        side_copy.take_back(cluster, table, database, password)
+        side_copy.restore_table(cluster, table, database, password)
     side_copy.drop(cluster)
 
 
 def _restore_aside(cluster: Cluster, request: Request, database: str, *, named: bool) -> None:
     from citadelle.recovery.restore import side_copy
 
-    side_copy.bring(cluster, request, Steps())
+    side_copy.restore(cluster, request, Steps())
     if named:
-        side_copy.require(cluster, request, database)
+        side_copy.require_database(cluster, request, database)
     side_copy.deliver(cluster, Steps())
     port = side_copy.port(cluster)
     if ssh := cluster.topology.machine(cluster.topology.backup[0]).ssh:
@@ -165,7 +167,7 @@ def restore_tunnel(_c: Context, base: str = "") -> None:
     from citadelle.clients import tunnel
     from citadelle.recovery.restore import side_copy
 
-    with operator("la copie reste"):
+    with handle_errors("la copie reste"):
         backups.require((cluster := current_cluster()).topology)
         machine = cluster.topology.machine(cluster.topology.backup[0])
         endpoint = tunnel.libpq(machine, "127.0.0.1", side_copy.port(cluster))
@@ -222,7 +224,7 @@ def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False)
 
 def _report_kept(swap: Swap) -> None:
     """Print the last kept state of the database, and how to revert to it or drop it."""
-    from citadelle.recovery.restore.swap import outside
+    from citadelle.recovery.restore.swap import read_properties
 
     _print(f"« {swap.database.name} » est en service.")
     for name in [*swap.kept()][-1:]:
@@ -231,7 +233,7 @@ def _report_kept(swap: Swap) -> None:
             f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"
             f"  le supprimer : invoke db.drop {shlex.quote(name)}"
         )
-    here = outside(swap.ask, swap.database.name).get("slots", [])
+    here = read_properties(swap.ask, swap.database.name).get("slots", [])
     for slot in (slot.name for slot in swap.database.slots if slot.name not in here):
         _print(
             f"Le slot {slot} ne suit pas cette base : « invoke db.slot {slot} --drop », puis "
@@ -257,8 +259,8 @@ def restore_back(_c: Context, kept: str, yes: bool = False) -> None:
         if not yes:
             confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
 
-    with operator("la même commande reprend"), alone("restore.back"):
-        _report_kept(one_database.back(current_cluster(), kept, confirmed))
+    with handle_errors("la même commande reprend"), cluster_lock("restore.back"):
+        _report_kept(one_database.revert(current_cluster(), kept, confirmed))
 
 
 def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
@@ -287,7 +289,7 @@ def restore_cancel(_c: Context) -> None:
     """Renoncer à une restauration inachevée : les données d'avant reviennent."""
     from citadelle.recovery.restore import in_place
 
-    with operator("la même commande reprend"), alone("restore.cancel"):
+    with handle_errors("la même commande reprend"), cluster_lock("restore.cancel"):
         console.print(in_place.cancel(current_cluster(), Steps()))
 
 
@@ -296,7 +298,7 @@ def restore_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les données d'avant la dernière restauration."""
     from citadelle.recovery.restore import in_place
 
-    with operator(), alone("restore.forget"):
+    with handle_errors(), cluster_lock("restore.forget"):
         cluster = current_cluster()
         if not yes:
             asked = f"Tapez le nom du cluster ({cluster.name}) : "
@@ -312,10 +314,10 @@ def drill_restore(_c: Context) -> None:
     """
     from citadelle.lab import restore_drill
 
-    with operator("rien n'en reste"), alone("drill.restore"):
+    with handle_errors("rien n'en reste"), cluster_lock("drill.restore"):
         cluster = current_cluster()
         drill = restore_drill.run(cluster, Steps())
-        restore_drill.write(cluster, drill)
+        restore_drill.write_report(cluster, drill)
         warn(drill.problems)
         console.print(
             f"{quantity(drill.acknowledged, 'écriture acquittée')} avant le moment choisi ; perte "
@@ -331,6 +333,6 @@ def restore_drop(_c: Context) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
     from citadelle.recovery.restore import one_database, side_copy
 
-    with operator(), alone("restore.drop"), Steps().step("Copie supprimée"):
+    with handle_errors(), cluster_lock("restore.drop"), Steps().step("Copie supprimée"):
         side_copy.drop(cluster := current_cluster())
         one_database.drop_staging(cluster)

@@ -13,26 +13,33 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn, write_json
+from citadelle.commands.numbers import IntOption
+from citadelle.commands.shared import (
+    cluster_lock,
+    confirm,
+    current_cluster,
+    handle_errors,
+    warn,
+    write_json,
+)
 
 if TYPE_CHECKING:
     from citadelle.apply.plan.planner import Plan
     from citadelle.apply.switchover.transactions import DrainTimeout
     from citadelle.model.cluster import Cluster
 
-DRAIN = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
-PATIENCE = {
+DRAIN_HELP = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
+WAIT_HELP = {
     "wait": f"Secondes d'attente des transactions longues, avant de renoncer ({WAIT_SECONDS}).",
     "terminate_after": "Arrêter celles qui durent encore après tant de secondes d'attente.",
 }
 
 
-def patience(wait: int, terminate_after: str) -> DrainTimeout:
+def drain_timeout(wait: int, terminate_after: str) -> DrainTimeout:
     """Validate --wait and --terminate-after, and return them as a drain timeout."""
     from citadelle.apply.switchover.transactions import DrainTimeout
 
-    delay = Whole(terminate_after) if terminate_after else None
+    delay = IntOption(terminate_after) if terminate_after else None
     if wait < 0 or (delay or 0) < 0:
         raise CitadelleError("--wait et --terminate-after : un nombre de secondes, 0 ou plus.")
     return DrainTimeout(wait, delay)
@@ -50,7 +57,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     from citadelle.apply.plan import planner
     from citadelle.pki.site import service
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         if history:
             _history(cluster, as_json=json)
@@ -81,7 +88,7 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
         write_json({"history": entries})
         return
     for entry in entries:
-        console.print(plain(f"{applied.shown(entry)}, {entry['who']}"))
+        console.print(plain(f"{applied.date_of(entry)}, {entry['who']}"))
         for line in [str(Change(**one)) for one in entry["changes"]] or ["premier état connu"]:
             console.print(plain(f"  {line}"), soft_wrap=True)
     if not entries:
@@ -92,16 +99,16 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
     help={
         "yes": "Accepter une coupure sans confirmation.",
         "force": "Appliquer ces fichiers même si un autre poste en a appliqué d'autres.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     }
 )
 def up(
     _c: Context,
     yes: bool = False,
     force: bool = False,
-    drain: int = Whole(DRAIN_SECONDS),
-    wait: int = Whole(WAIT_SECONDS),
+    drain: int = IntOption(DRAIN_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Amener le cluster à l'état décrit, prêt à servir.
@@ -126,32 +133,32 @@ def up(
             if sys.stdin.isatty() and not yes:
                 confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
 
-    with operator(), alone("up"):
+    with handle_errors(), cluster_lock("up"):
         cluster = current_cluster()
-        work = OperationContext(cluster, Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
-        warn([*inventory_rules.warned(cluster.topology), *ends])
+        warn([*inventory_rules.warnings(cluster.topology), *ends])
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             seen = executor.run(work, approve=approve)
-        services.write(cluster)
+        services.write_pg_service(cluster)
         warn(work.notes)
-        bootstrap.report(cluster, work.steps, seen)
+        bootstrap.show_summary(cluster, work.steps, seen)
 
 
 @task(
     help={
         "to": "Réplica à promouvoir ; le réplica synchrone sinon.",
         "plan": "Vérifier et dire ce qui se passerait, sans rien changer.",
-        **PATIENCE,
+        **WAIT_HELP,
     }
 )
 def switchover(
     _c: Context,
     to: str = "",
     plan: bool = False,
-    wait: int = Whole(WAIT_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Changer de primaire sans une erreur pour les clients.
@@ -162,15 +169,15 @@ def switchover(
     from citadelle.apply.switchover import switchover as switchover_
     from citadelle.apply.switchover import transactions, unlogged
 
-    with operator("« invoke status » dit qui est primaire"), alone("switchover"):
-        cluster, asked = current_cluster(), patience(wait, terminate_after)
+    with handle_errors("« invoke status » dit qui est primaire"), cluster_lock("switchover"):
+        cluster, asked = current_cluster(), drain_timeout(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
-            warn(filter(None, [unlogged.warning(cluster.topology, found.leader)]))
-            seen = transactions.finder(cluster, writers=True, direct=True)()
+            warn(filter(None, [unlogged.unlogged_warning(cluster.topology, found.leader)]))
+            seen = transactions.transaction_finder(cluster, writers=True, direct=True)()
             if long := [one for one in seen if one.seconds >= transactions.LONG_SECONDS]:
-                console.print(f"Elle attendrait :\n{plain(transactions.listed(long))}")
+                console.print(f"Elle attendrait :\n{plain(transactions.format_transactions(long))}")
             return
         outcome = switchover_.run(cluster, Steps(), to, asked)
         switchover_.show(outcome)
@@ -182,16 +189,16 @@ def switchover(
     help={
         "node": "Un seul nœud (etcd1, pg2, haproxy1...) ; tous sinon.",
         "pending": "Seulement ce qui attend, nœud par nœud : pour une tâche planifiée.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     }
 )
 def roll(
     _c: Context,
     node: str = "",
-    drain: int = Whole(DRAIN_SECONDS),
+    drain: int = IntOption(DRAIN_SECONDS),
     pending: bool = False,
-    wait: int = Whole(WAIT_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Redémarrer nœud par nœud, sans erreur.
@@ -203,8 +210,10 @@ def roll(
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan.rollout import Scope
 
-    with operator("« invoke roll » recommence, nœud par nœud"), alone("roll"):
-        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+    with handle_errors("« invoke roll » recommence, nœud par nœud"), cluster_lock("roll"):
+        work = OperationContext(
+            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+        )
         executor.run(work, Scope(force=not pending, node=node))
         work.show()
 
@@ -212,15 +221,15 @@ def roll(
 @task(
     help={
         "check": "Dire seulement ce qui est plus récent ; code 1 s'il y en a.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     }
 )
 def update(
     _c: Context,
     check: bool = False,
-    drain: int = Whole(DRAIN_SECONDS),
-    wait: int = Whole(WAIT_SECONDS),
+    drain: int = IntOption(DRAIN_SECONDS),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Mettre à jour les paquets des images, sans erreur.
@@ -234,11 +243,13 @@ def update(
     from citadelle.clients import engine
 
     resume = "« invoke update » reprend où il en était"
-    with operator(resume), contextlib.nullcontext() if check else alone("update"):
-        work = OperationContext(current_cluster(), Steps(), drain, patience(wait, terminate_after))
+    with handle_errors(resume), contextlib.nullcontext() if check else cluster_lock("update"):
+        work = OperationContext(
+            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+        )
         engine.require()
         pki.require(work.cluster)
-        updates = update_.look(work.cluster, work.steps)
+        updates = update_.find_updates(work.cluster, work.steps)
         update_.show(updates)
         if updates and check:
             raise Exit("", code=1)

@@ -10,9 +10,9 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, table
-from citadelle.commands.numbers import Whole
-from citadelle.commands.rolling import DRAIN, PATIENCE, patience
-from citadelle.commands.shared import alone, current_cluster, operator, warn
+from citadelle.commands.numbers import IntOption
+from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
+from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
         "certificates": "Tous les certificats, avec de nouvelles clés.",
         "all": "Tout ce que seul le cluster connaît : mots de passe, certificats, autorités.",
         "authority": "Une autorité, à répéter ; « internes » : toutes celles du cluster.",
-        **DRAIN,
-        **PATIENCE,
+        **DRAIN_HELP,
+        **WAIT_HELP,
     },
 )
 def rotate(
@@ -35,8 +35,8 @@ def rotate(
     passwords: bool = False,
     certificates: bool = False,
     all: bool = False,  # noqa: A002  # the option's name
-    drain: int = Whole(int(DRAIN_SECONDS)),
-    wait: int = Whole(WAIT_SECONDS),
+    drain: int = IntOption(int(DRAIN_SECONDS)),
+    wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
     """Remplacer secrets et autorités, sans erreur pour les clients du pooler.
@@ -45,37 +45,37 @@ def rotate(
     """
     from citadelle.apply import rotation
     from citadelle.apply.nodes.node_restart import OperationContext
-    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.observe.operations import dr_state, maintenance_state
 
-    with operator("la même commande reprend où elle en était"), alone("rotate"):
+    with handle_errors("la même commande reprend où elle en était"), cluster_lock("rotate"):
         cluster = current_cluster()
         dr_state.refuse(cluster.home, "Remplacer des secrets")
         maintenance_state.refuse(cluster)
         planes = _planes(authority)
-        work = OperationContext(cluster, Steps(), drain, patience(wait, terminate_after))
+        work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         if all:
-            rotation.everything(cluster, work)
+            rotation.rotate_everything(cluster, work)
             passwords = certificates = False
-            planes = [plane for plane in planes if plane in OUTSIDE]
+            planes = [plane for plane in planes if plane in EXTERNAL_PLANES]
             cluster = current_cluster()
         if passwords:
-            rotation.passwords(cluster, work)
+            rotation.rotate_passwords(cluster, work)
             cluster = current_cluster()
         if certificates:
-            rotation.certificates(cluster, work)
+            rotation.rotate_certificates(cluster, work)
         if planes:
-            rotation.authorities(cluster, planes, work)
+            rotation.rotate_authorities(cluster, planes, work)
         warn(dict.fromkeys(work.notes))
         _show(cluster)
 
 
 def _planes(named: list[str]) -> list[str]:
     """Expand --authority into planes (trust domains); raise CitadelleError for an unknown one."""
-    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
 
-    inner = [plane for plane in PLANES if plane not in OUTSIDE]
+    inner = [plane for plane in PLANES if plane not in EXTERNAL_PLANES]
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
         known = ", ".join(("internes", *PLANES))
         raise CitadelleError(f"Autorité inconnue : {unknown[0]} (connues : {known}).")
@@ -86,7 +86,7 @@ def _planes(named: list[str]) -> list[str]:
 def _show(cluster: Cluster) -> None:
     """Print each authority's rotation stage, and the CA files to distribute before the next."""
     from citadelle import pki
-    from citadelle.apply.rotation import OUTSIDE
+    from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
     from citadelle.pki import overlap
     from citadelle.pki.overlap import Stage
@@ -95,7 +95,7 @@ def _show(cluster: Cluster) -> None:
     grid = table("Autorités", "Autorité", "État", "Qui la connaît hors du cluster")
     steps = {plane: overlap.stage(cluster.home, plane) for plane in PLANES}
     for plane, step in steps.items():
-        grid.add_row(plane, step, OUTSIDE.get(plane, "–"))
+        grid.add_row(plane, step, EXTERNAL_PLANES.get(plane, "–"))
     console.print(grid)
     for one in folder.folders(cluster.home):
         if one.read(folder.WANTED):
@@ -103,7 +103,7 @@ def _show(cluster: Cluster) -> None:
                 f"{one.plane} : ce que le site a signé ne se remplace que par « invoke "
                 "certs.request »."
             )
-    for plane in OUTSIDE:
+    for plane in EXTERNAL_PLANES:
         if steps[plane] is not Stage.ALONE:
             authority = pki.clients_file(cluster.home, plane)
             console.print(

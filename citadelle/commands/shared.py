@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
 
 # This advice is shown when fault injection is refused on several machines.
-FAULTS = (
+FAULTS_ADVICE = (
     "ici, lancez « invoke drill.node », drill.remote ou drill.site, ou coupez le courant ou le "
     "réseau d'une machine pendant un « invoke stress »."
 )
@@ -32,7 +32,7 @@ FAULTS = (
 JSON = {"json": "Écrire en JSON (interface stable)."}
 
 # These translate the most common OS errors; the others keep the system's own text.
-SYSTEM = {
+OS_ERRORS = {
     errno.ENOENT: "fichier introuvable",
     errno.EISDIR: "c'est un dossier",
     errno.EACCES: "accès refusé",
@@ -43,7 +43,7 @@ SYSTEM = {
 
 
 @contextlib.contextmanager
-def operator(resume: str = "« invoke up » reprend où il en était") -> Iterator[None]:
+def handle_errors(resume: str = "« invoke up » reprend où il en était") -> Iterator[None]:
     """Turn an expected error into a message and exit code 2, and Ctrl-C into exit code 130.
 
     The end of the operator's session counts as Ctrl-C, so the same cleanup runs.
@@ -61,33 +61,35 @@ def operator(resume: str = "« invoke up » reprend où il en était") -> Iterat
         raise Exit(f"erreur : {message}", code=2) from None
     except OSError as error:
         where = f" ({error.filename})" if error.filename else ""
-        message = SYSTEM.get(error.errno or 0, error.strerror or str(error))
+        message = OS_ERRORS.get(error.errno or 0, error.strerror or str(error))
         raise Exit(f"erreur : {message}{where}.", code=2) from None
     except KeyboardInterrupt:
         raise Exit(f"Interrompu ; {resume}.", code=130) from None
 
 
 # These tasks only change this machine's files and images.
-LOCAL = ("env", "certs", "build", "vault.export", "vault.import")
+LOCAL_TASKS = ("env", "certs", "build", "vault.export", "vault.import")
 # An older Citadelle may run these tasks: they back up, restart what exists, or end an outage.
-ANY_VERSION = (*LOCAL, "start", "backup", "backup.export", "failover", "dr.promote")
+ANY_VERSION_TASKS = (*LOCAL_TASKS, "start", "backup", "backup.export", "failover", "dr.promote")
 # These tasks may run in an empty folder.
-CREATING = ("env", "certs", "vault.import")
+CREATING_TASKS = ("env", "certs", "vault.import")
 
 
 @contextlib.contextmanager
-def alone(task: str) -> Iterator[None]:
+def cluster_lock(task: str) -> Iterator[None]:
     """Lock the cluster and its files against other commands, local or on another workstation."""
     from citadelle.clients import operator_lock
     from citadelle.model.topology import inventory
 
-    if INSTALLED and task not in CREATING and not home().env_file.exists():
+    if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
     with lock.held(home().lock, f"invoke {task}"):
-        known = task not in LOCAL and home().machines.is_file()
+        known = task not in LOCAL_TASKS and home().machines.is_file()
         machines = inventory.load(home().machines).machines if known else ()
-        with operator_lock.taken(machines, task) if len(machines) > 1 else contextlib.nullcontext():
-            if task not in ANY_VERSION:
+        with (
+            operator_lock.acquire(machines, task) if len(machines) > 1 else contextlib.nullcontext()
+        ):
+            if task not in ANY_VERSION_TASKS:
                 from citadelle.apply import applied
 
                 applied.refuse_older_tool(home())
@@ -124,7 +126,7 @@ def create_env() -> bool:
     return created
 
 
-def moment(cluster: Cluster, option: str, text: str) -> datetime:
+def parse_moment(cluster: Cluster, option: str, text: str) -> datetime:
     """Parse an option's timestamp; the time zone defaults to that of ``.env``."""
     from citadelle.model.parsing import timestamps
 
@@ -138,7 +140,7 @@ def complete_env() -> bool:
     """Update ``.env`` and print the changes; return whether there were any."""
     from citadelle.model import env
 
-    added, gone = env.complete(home())
+    added, gone = env.migrate(home())
     if added:
         console.print(f".env : ajouté à la fin, à relire : {', '.join(added)}.")
     if gone:
@@ -146,7 +148,7 @@ def complete_env() -> bool:
     return bool(added or gone)
 
 
-def on_one_machine(cluster: Cluster, why: str) -> Cluster:
+def require_one_machine(cluster: Cluster, why: str) -> Cluster:
     """Return the cluster; raise CitadelleError if it spans several machines."""
     if cluster.topology.several:
         raise CitadelleError(f"Seulement quand tout est sur une machine : {why}")
@@ -178,20 +180,20 @@ def confirm(question: str, expected: str, refusal: str) -> None:
         raise Exit(refusal, code=2)
 
 
-def hidden(question: str) -> str:
+def ask_secret(question: str) -> str:
     """Ask for a secret without echo; without a terminal, read it from standard input."""
     return getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
 
 
-def finish(code: int) -> None:
+def exit_with(code: int) -> None:
     """Exit silently with this code."""
     raise Exit("", code=code)
 
 
-def tools_run(*argv: str) -> None:
+def run_in_toolbox(*argv: str) -> None:
     """Run a command in a temporary tools container, and exit with its code."""
     from citadelle.clients import engine
     from citadelle.deploy import toolbox
 
-    line = toolbox.command(current_cluster(), *argv, terminal=sys.stdin.isatty())
-    finish(engine.interactive(line))
+    line = toolbox.tools_command(current_cluster(), *argv, terminal=sys.stdin.isatty())
+    exit_with(engine.interactive(line))

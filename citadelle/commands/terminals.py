@@ -13,10 +13,10 @@ from citadelle.base.progress import console
 from citadelle.base.workspace import ROOT
 from citadelle.commands.shared import (
     current_cluster,
-    finish,
-    operator,
+    exit_with,
+    handle_errors,
     require_container,
-    tools_run,
+    run_in_toolbox,
 )
 
 # PostgreSQL evaluates index predicates, views and defaults with the caller's privileges
@@ -44,7 +44,7 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
     from citadelle.clients.patroni import Patroni
     from citadelle.observe import show, trail
 
-    with operator():
+    with handle_errors():
         if user and path == "superuser":
             raise CitadelleError("--user ne va pas avec --path superuser : prenez --path rw.")
         cluster = current_cluster()
@@ -54,13 +54,17 @@ def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> N
                 console.print(f"[yellow]⚠[/] {WARNING}")
             argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
             # Pass the name in the environment, so that it survives `\connect`.
-            _enter(cluster.topology.container(leader), *argv, PGAPPNAME=trail.signature())
+            _enter(
+                cluster.topology.container(leader),
+                *argv,
+                PGAPPNAME=trail.operator_application_name(),
+            )
         elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
             raise CitadelleError(
                 f"« {user} » est un rôle de l'annuaire, que PgBouncer refuse : --path rw, ou ro."
             )
         else:
-            tools_run("psql", *show.psql_arguments(cluster.topology, path, base, user))
+            run_in_toolbox("psql", *show.psql_arguments(cluster.topology, path, base, user))
 
 
 @task(
@@ -72,11 +76,11 @@ def etcdctl(_c: Context, arguments: str = "endpoint status -w table", user: str 
 
     Exemple : invoke etcdctl --arguments "get --prefix --keys-only /service/citadelle/"
     """
-    with operator():
-        tools_run("citadelle-etcdctl", user, *words(arguments))
+    with handle_errors():
+        run_in_toolbox("citadelle-etcdctl", user, *split_arguments(arguments))
 
 
-def words(text: str) -> list[str]:
+def split_arguments(text: str) -> list[str]:
     """Split arguments as a shell would; raise CitadelleError for an unclosed quote."""
     try:
         return shlex.split(text)
@@ -87,17 +91,19 @@ def words(text: str) -> list[str]:
 @task(help={"arguments": "Arguments de patronictl, entre guillemets."})
 def patronictl(_c: Context, arguments: str = "list") -> None:
     """Lancer patronictl avec le certificat de l'exploitant."""
-    with operator():
-        tools_run("patronictl", "-c", "/etc/citadelle/patronictl.yml", *words(arguments))
+    with handle_errors():
+        run_in_toolbox(
+            "patronictl", "-c", "/etc/citadelle/patronictl.yml", *split_arguments(arguments)
+        )
 
 
 @task(help={"node": "Conteneur : etcd1, pg1, pg1-gw, haproxy1, pgbouncer1, tools."})
 def sh(_c: Context, node: str) -> None:
     """Ouvrir un shell dans un conteneur."""
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         if node == "tools":
-            tools_run("bash")
+            run_in_toolbox("bash")
         require_container(cluster, node)
         _enter(cluster.topology.container(node), "bash")
 
@@ -115,4 +121,4 @@ def _enter(container: str, *argv: str, **environment: str) -> None:
     line = engine.exec_command(
         container, *argv, stdin=True, terminal=sys.stdin.isatty(), environment=environment
     )
-    finish(engine.interactive(line))
+    exit_with(engine.interactive(line))

@@ -15,12 +15,12 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.databases import declare, give_password, named
-from citadelle.commands.shared import alone, confirm, current_cluster, operator, warn
+from citadelle.commands.databases import declare, give_password, valid_name
+from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
-    from citadelle.databases.dump.load_job import Lines, Outcome, Tell
+    from citadelle.databases.dump.load_job import Lines, Outcome, Report
     from citadelle.model.catalog import Database
     from citadelle.model.cluster import Cluster
 
@@ -62,7 +62,7 @@ def db_load(
     from citadelle.databases.dump import reader
     from citadelle.databases.dump.reader import Kind
 
-    with operator(AGAIN), alone("db.load"):
+    with handle_errors(AGAIN), cluster_lock("db.load"):
         reader.require(path := Path(file).expanduser())
         kind, cluster = reader.kind(path, script=script), current_cluster()
         if (kind is Kind.SCRIPT) != script:
@@ -75,7 +75,7 @@ def db_load(
             raise CitadelleError(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
-        if page := reader.console(path):
+        if page := reader.misread_code_page(path):
             warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
         lines = partial(reader.lines, cluster.topology, Patroni(cluster).require_leader(), path)
         # A different file under the same name must not resume the earlier load.
@@ -83,7 +83,9 @@ def db_load(
         command = json.dumps(identity + ([source] if source else []))
         if whole:
             # The file's date is ignored here: it may be corrected after one database has failed.
-            dumpall.Load(cluster, lines, json.dumps(["dumpall", str(path.resolve())])).run(yes=yes)
+            dumpall.DumpallLoad(cluster, lines, json.dumps(["dumpall", str(path.resolve())])).run(
+                yes=yes
+            )
             return
         _load(cluster, lines, command, _LoadOptions(path, base, owner, source, script))
 
@@ -97,7 +99,7 @@ class _LoadOptions(NamedTuple):
 
 
 def _load(
-    cluster: Cluster, lines: Callable[[Tell], Lines], command: str, options: _LoadOptions
+    cluster: Cluster, lines: Callable[[Report], Lines], command: str, options: _LoadOptions
 ) -> None:
     """Load one database."""
     from citadelle.clients.patroni import Patroni
@@ -107,21 +109,21 @@ def _load(
 
     path, base, owner, source, script = options
     topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
-    keys: dict[str, object] = {"owner": named(owner) if owner else ""}
+    keys: dict[str, object] = {"owner": valid_name(owner) if owner else ""}
     # Check the target before reading the dump, which can take a long time.
-    if base and not load_state.find(topology, leader, named(base), command):
-        _target(cluster, leader, named(base), keys)
+    if base and not load_state.find(topology, leader, valid_name(base), command):
+        _target(cluster, leader, valid_name(base), keys)
     with steps.step("Lecture du dump") as report, closing(lines(report)) as sql:
         if source:
             survey, rank = dumpall_text.one_database(sql, source)
         else:
             survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
-    name = named(base or survey.name or path.resolve().name.partition(".")[0])
+    name = valid_name(base or survey.name or path.resolve().name.partition(".")[0])
     if new := name not in cluster.settings.databases:
         keys |= loading.declaration(name, survey)
     if not (outcome := _resumed(cluster, leader, name, command)):
         target = _target(cluster, leader, name, keys)
-        warn(() if script else loading.announced(topology, leader, target, survey))
+        warn(() if script else loading.locale_warnings(topology, leader, target, survey))
         with steps.step(f"Chargement de « {plain(name)} »") as report:
             work = LoadJob(topology, leader, target, survey, command=command, script=script)
             sql = dumpall_text.dump(lines(report), rank) if source else lines(report)
@@ -143,15 +145,15 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     from citadelle.databases import declared
     from citadelle.databases.dump import transfer
     from citadelle.databases.source import Source
-    from citadelle.model.catalog import SHARED, Database
+    from citadelle.model.catalog import GROUP_PROFILES, Database
     from citadelle.model.parsing.quoting import suffixed
-    from citadelle.model.parsing.variables import READER, SECOND
+    from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
     from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
-    with operator(AGAIN), alone("db.clone"):
-        cluster, source, name = current_cluster(), named(source), named(name)
+    with handle_errors(AGAIN), cluster_lock("db.clone"):
+        cluster, source, name = current_cluster(), valid_name(source), valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
-        there = declared.look(cluster.topology, leader).databases
+        there = declared.observe(cluster.topology, leader).databases
         if source in SYSTEM_DATABASES or source not in there:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
         one = s.catalog.database(source) if source in s.databases else Database(source, source)
@@ -163,8 +165,8 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         target = _target(cluster, leader, name, keys := _clone_keys(one))
         theirs = [
             one.owner,
-            *map(one.holder, SHARED),
-            *(suffixed(one.owner, e) for e in (SECOND, READER)),
+            *map(one.group_role, GROUP_PROFILES),
+            *(suffixed(one.owner, e) for e in (SECOND_SUFFIX, READER_SUFFIX)),
         ]
         with Steps().step(f"Copie de « {plain(source)} »") as report:
             origin = Source.node(cluster.topology, leader, source)
@@ -223,7 +225,7 @@ def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
     topology, s = cluster.topology, cluster.settings
     given = {key: value for key, value in keys.items() if value}
     loader.clear(topology, leader)
-    found = declared.look(topology, leader)
+    found = declared.observe(topology, leader)
     if name in s.databases:
         target = s.catalog.database(name)
         if given.get("owner", target.owner) != target.owner:
@@ -267,7 +269,7 @@ def _declare_loaded(
         ) from None
     one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
     console.print(plain(outcome.shown(one.name)), soft_wrap=True)
-    if accounts.may_enter(cluster.topology, leader, one.owner):
+    if accounts.can_log_in(cluster.topology, leader, one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:
         give_password(cluster, one.name, one.owner)
@@ -289,12 +291,12 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
     from citadelle.model import catalog_edit
     from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
-    with operator("la même commande finit la suppression"), alone("db.drop"):
-        cluster, name = current_cluster(), named(name)
+    with handle_errors("la même commande finit la suppression"), cluster_lock("db.drop"):
+        cluster, name = current_cluster(), valid_name(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
         leader = Patroni(cluster).require_leader()
-        one = dropping.look(cluster.topology, leader, name)
+        one = dropping.plan_drop(cluster.topology, leader, name)
         future = cluster
         if listed := name in cluster.settings.databases:
             future = catalog_edit.removed(cluster, name)[1]
@@ -311,7 +313,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         if listed:
             cluster = catalog_edit.remove(cluster, name)
         if one.applied:
-            executor.online(OperationContext(cluster))
+            executor.apply_online(OperationContext(cluster))
         gone, left = dropping.finish(cluster.topology, Patroni(cluster).require_leader(), one)
         lines = [f"« {name} » n'existe plus."]
         lines += [f"Rôles supprimés : {', '.join(gone)}."] if gone else []

@@ -12,7 +12,7 @@ from rich.table import Table
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, quantity
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import alone, current_cluster, operator
+from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -28,13 +28,13 @@ def tune(_c: Context, write: bool = False) -> None:
 
     Le plus petit PostgreSQL décide. Vos autres réglages de PG_SETTINGS restent.
     """
-    with operator("le cluster n'a pas été touché"):
+    with handle_errors("le cluster n'a pas été touché"):
         cluster = current_cluster()
         changes = _propose(cluster)
         if not changes:
             console.print("Rien à changer : .env a déjà ces valeurs.")
         elif write:
-            with alone("tune"):
+            with cluster_lock("tune"):
                 _write(cluster, changes)
             console.print(f".env : écrit {', '.join(changes)}. Rien n'est appliqué : {NEXT}")
         else:
@@ -59,7 +59,7 @@ def _propose(cluster: Cluster) -> dict[str, str]:
             f"Attention : il faut {count(proposed.pg_memory_mb)} Mio à chaque PostgreSQL, plus que "
             "sa part. Ajoutez de la mémoire, ou baissez PG_MAX_CONNECTIONS."
         )
-    for warning in (*tuning.oversized(proposed), *_connection_warnings(cluster)):
+    for warning in (*tuning.memory_warnings(proposed), *_connection_warnings(cluster)):
         console.print(plain(f"Attention : {warning}."))
     return sizing.variables(proposed, advice)
 
@@ -70,7 +70,7 @@ def _connection_warnings(cluster: Cluster) -> Iterator[str]:
     from citadelle.observe import pooling
 
     topology, s = cluster.topology, cluster.settings
-    for row in pooling.shortage(topology, pooling.pool_rows(cluster)):
+    for row in pooling.session_shortage(topology, pooling.pool_rows(cluster)):
         yield f"{row['text']}. Il faut PG_MAX_CONNECTIONS={row['needed']}"
     needed = pools.connections_needed(topology, [pools.USUAL_POOL] * len(s.databases))
     if needed > s.pg_max_connections:
@@ -84,7 +84,7 @@ def _size(machine: Machine) -> sizing.Size:
     from citadelle.machines import survey
     from citadelle.model.topology import sizing
 
-    found = survey.look(machine)
+    found = survey.inspect(machine)
     memory, processors, disk = map(found.number, ("memory_total", "processors", "disk_total"))
     if not (memory and processors and disk):
         raise CitadelleError(f"{machine.name} ne dit pas sa taille : « invoke machines.check ».")

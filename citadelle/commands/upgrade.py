@@ -11,7 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import duration
 from citadelle.base.progress import Steps, console
-from citadelle.commands.shared import alone, confirm, current_cluster, operator
+from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -69,7 +69,7 @@ def upgrade(
 
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
         raise Exit("Choisissez : --to VERSION [--rehearse], --keep ou --back.", code=2)
-    with operator("la même commande reprend où elle en était"), alone("upgrade"):
+    with handle_errors("la même commande reprend où elle en était"), cluster_lock("upgrade"):
         cluster, steps = current_cluster(), Steps()
         dr_state.refuse_takeover(cluster.home, "Changer de version")
         if rehearse:
@@ -78,10 +78,10 @@ def upgrade(
             upgrade_.run(cluster, to, steps)
         elif back:
             _confirm(cluster, back=True, yes=yes)
-            upgrade_.back(cluster, steps)
+            upgrade_.roll_back(cluster, steps)
         else:
             _confirm(cluster, back=False, yes=yes)
             change = upgrade_.keep(cluster)
             console.print(f"{change.kept} : données de PostgreSQL {change.before} supprimées.")
         if (to and not rehearse) or back:
-            bootstrap.report(current_cluster(), steps)
+            bootstrap.show_summary(current_cluster(), steps)

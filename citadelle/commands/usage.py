@@ -15,7 +15,7 @@ from citadelle.base.progress import console
 from citadelle.base.workspace import ROOT
 
 # Each word is a top-level task or a group of tasks.py; test_usage.py checks that none is missing.
-JOBS = {
+TOPICS = {
     "Installer et démarrer": "env certs machines flows tune build up start down destroy",
     "Surveiller": "status top doctor logs trace pgbadger watch",
     "Bases et rôles": "db psql",
@@ -35,31 +35,31 @@ OPTIONS = {
 }
 
 
-def by_job(tasks: Collection) -> dict[str, list[str]]:
+def by_topic(tasks: Collection) -> dict[str, list[str]]:
     """Group the tasks by topic; those missing from `TOPICS` go under `OTHERS`."""
     names = list(tasks.task_names)
     found = {
         topic: [name for head in heads.split() for name in names if name.partition(".")[0] == head]
-        for topic, heads in JOBS.items()
+        for topic, heads in TOPICS.items()
     }
     found[OTHERS] = [name for name in names if not any(name in one for one in found.values())]
     return {topic: listed for topic, listed in found.items() if listed}
 
 
-def overview(binary: str, tasks: Collection) -> None:
+def print_overview(binary: str, tasks: Collection) -> None:
     """Print the whole help."""
     console.print(f"Usage : {binary} COMMANDE [OPTIONS] [COMMANDE [OPTIONS]]…")
     console.print(f"Pour commencer : {binary} certs up")
-    commands(tasks)
+    print_commands(tasks)
     _section("Options", OPTIONS)
     console.print(f"\nManuel : {escape(str(ROOT / 'docs'))}", soft_wrap=True)
 
 
-def commands(tasks: Collection, group: str = "") -> None:
+def print_commands(tasks: Collection, group: str = "") -> None:
     """Print the commands by topic under their shortest names, only those of ``group`` if given."""
     aliases = tasks.task_names
     width = max(map(len, aliases))
-    for topic, names in by_job(tasks).items():
+    for topic, names in by_topic(tasks).items():
         rows = {
             min([name, *aliases[name]], key=len): _text(tasks, name).partition("\n")[0]
             for name in names
@@ -68,7 +68,7 @@ def commands(tasks: Collection, group: str = "") -> None:
         _section(topic, rows, width)
 
 
-def command(binary: str, tasks: Collection, name: str, context: ParserContext) -> None:
+def print_command(binary: str, tasks: Collection, name: str, context: ParserContext) -> None:
     """Print what one command does, and its options."""
     needed = [str(one.name).upper() for one in context.positional_args]
     options = {_french(flags): text or "" for flags, text in context.help_tuples()}

@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import home
-from citadelle.commands.shared import alone, current_cluster, hidden, operator
+from citadelle.commands.shared import ask_secret, cluster_lock, current_cluster, handle_errors
 
 
 @task(name="export", help={"to": "Fichier à écrire ; dans dist/ sinon."})
@@ -26,7 +26,7 @@ def vault_export(_c: Context, to: str = "") -> None:
     from citadelle.backup import vault
     from citadelle.deploy.freshness import today
 
-    with operator(), alone("vault.export"):
+    with handle_errors(), cluster_lock("vault.export"):
         name = f"citadelle-{current_cluster().name}-{today()}.age"
         target = Path(to) if to else home().path / "dist" / name
         kept = vault.export(home(), _passphrase(new=True), target)
@@ -43,7 +43,7 @@ def vault_import(_c: Context, file: str) -> None:
     from citadelle.apply import applied
     from citadelle.backup import vault
 
-    with operator(), alone("vault.import"):
+    with handle_errors(), cluster_lock("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
         # Files from another version may be unreadable until `invoke certs` has run.
         with suppress(CitadelleError):
@@ -57,7 +57,7 @@ def vault_import(_c: Context, file: str) -> None:
 
 def _passphrase(*, new: bool = False) -> str:
     """Ask for the passphrase; a new one is asked twice on a terminal."""
-    given = hidden("Phrase de passe : ")
-    if new and sys.stdin.isatty() and hidden("Encore une fois : ") != given:
+    given = ask_secret("Phrase de passe : ")
+    if new and sys.stdin.isatty() and ask_secret("Encore une fois : ") != given:
         raise CitadelleError("Les deux phrases diffèrent : rien n'a été écrit.")
     return given

@@ -5,7 +5,7 @@ from __future__ import annotations
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.commands.shared import current_cluster, on_one_machine, operator
+from citadelle.commands.shared import current_cluster, handle_errors, require_one_machine
 
 
 @task(
@@ -38,8 +38,8 @@ def wan(
     from citadelle.clients import engine
     from citadelle.lab.wan import command
 
-    with operator():
-        wanted = command.wanted(latency, jitter, loss, rate, cut=cut, off=off, site=site)
-        cluster = on_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
+    with handle_errors():
+        wanted = command.parse_options(latency, jitter, loss, rate, cut=cut, off=off, site=site)
+        cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
         engine.require()
         command.run(cluster, wanted, site)

@@ -9,8 +9,8 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.progress import Steps, console
-from citadelle.commands.numbers import Whole
-from citadelle.commands.shared import current_cluster, operator
+from citadelle.commands.numbers import IntOption
+from citadelle.commands.shared import current_cluster, handle_errors
 
 
 @task(name="try")
@@ -18,10 +18,10 @@ def watch_try(_c: Context) -> None:
     """Envoyer une alerte d'essai ; code 1 si un destinataire ne l'a pas prise."""
     from citadelle.observe import alerts
 
-    with operator():
+    with handle_errors():
         cluster = current_cluster()
         with Steps().step("Alerte d'essai"):
-            found = alerts.trial(cluster)
+            found = alerts.send_test(cluster)
         for receiver, delivered in found.items():
             refused = "refusé (« invoke logs --node watch1-alerts »)"
             console.print(f"{receiver} : {'parti' if delivered else refused}")
@@ -39,7 +39,7 @@ def watch_try(_c: Context) -> None:
     },
 )
 def watch_silence(
-    _c: Context, alert: str, hours: int = Whole(4), why: str = "travaux en cours"
+    _c: Context, alert: str, hours: int = IntOption(4), why: str = "travaux en cours"
 ) -> None:
     """Ne plus envoyer une alerte pendant quelques heures.
 
@@ -47,7 +47,7 @@ def watch_silence(
     """
     from citadelle.observe import alerts
 
-    with operator():
+    with handle_errors():
         alerts.silence(current_cluster(), alert, hours, why)
         console.print(f"« {alert} » ne part plus pendant {hours} h ; la page la montre encore.")
 
@@ -60,5 +60,5 @@ def watch_checks(_c: Context) -> None:
     """
     from citadelle.observe import alerts
 
-    with operator():
-        sys.stdout.write(alerts.checks(current_cluster()))
+    with handle_errors():
+        sys.stdout.write(alerts.nagios_config(current_cluster()))

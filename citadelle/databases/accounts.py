@@ -22,7 +22,7 @@ from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, role_settings, state
 from citadelle.deploy import render
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
-from citadelle.model.parsing.variables import READER, SECOND
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -30,9 +30,9 @@ from citadelle.model.topology import Topology
 PATRONI_ROLES = ("postgres", "replicator", "rewind")
 OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
 # The role comment that identifies a read-only account as created by Citadelle.
-READS = "Citadelle : compte de lecture"
+READER_COMMENT = "Citadelle : compte de lecture"
 # Keeps a verifier out of pg_stat_activity and out of the slow-query log.
-UNSEEN = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
+HIDE_FROM_LOGS = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
 SCHEMA = "postgresql/schema.sql.j2"
 VERIFIERS = r"""
 SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid
@@ -71,11 +71,13 @@ def pending(topology: Topology, leader: str) -> Pending:
     known, s, found = _by_role(verifiers.splitlines()), topology.settings, state.State.parse(rest)
     pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
     reasons = [
-        f"mot de passe de {u}" for u, password in pairs if not verifies(known.get(u, ""), password)
+        f"mot de passe de {u}"
+        for u, password in pairs
+        if not password_matches(known.get(u, ""), password)
     ]
     differences = tuple(state.differences(topology, found))
     reasons += ["bases et droits"] if differences or digest.strip() != _digest(s) else []
-    lost, unstartable = tuple(state.lost(s, found)), tuple(state.unstartable(s, found))
+    lost, unstartable = tuple(state.lost(s, found)), tuple(state.startup_blockers(s, found))
     return Pending(tuple(reasons), differences, lost, unstartable)
 
 
@@ -89,32 +91,32 @@ def ensure_roles(
     statements = []
     for prefix in prefixes:
         user, password = _credentials(topology.settings, prefix)
-        if user in known and verifies(known[user], password):
+        if user in known and password_matches(known[user], password):
             continue
         verb = "ALTER" if user in known else "CREATE"
         statements.append(f"{verb} ROLE \"{user}\" LOGIN PASSWORD '{verifier(user, password)}';\n")
     if statements:
-        run(UNSEEN + "".join(statements))
+        run(HIDE_FROM_LOGS + "".join(statements))
     return bool(statements)
 
 
-def may_enter(topology: Topology, leader: str, role: str) -> bool:
+def can_log_in(topology: Topology, leader: str, role: str) -> bool:
     """Tell whether a role has LOGIN, which it receives with its first password."""
     return role in _verifiers(partial(run_sql, topology, leader))
 
 
-def give_password(topology: Topology, leader: str, role: str, password: str) -> None:
+def set_password(topology: Topology, leader: str, role: str, password: str) -> None:
     """Enable LOGIN for a role and replace its password."""
     statement = f"ALTER ROLE {identifier(role)} LOGIN PASSWORD '{verifier(role, password)}';"
-    run_sql(topology, leader, UNSEEN + statement)
+    run_sql(topology, leader, HIDE_FROM_LOGS + statement)
 
 
-def make_second(topology: Topology, leader: str, role: str) -> str:
+def create_second_account(topology: Topology, leader: str, role: str) -> str:
     """Create an application's second account, without a password, and return its name.
 
     Its sessions act as the first role, so both accounts have the same objects and privileges.
     """
-    name = suffixed(role, SECOND)
+    name = suffixed(role, SECOND_SUFFIX)
     second = identifier(name)
     rights = (
         f"GRANT {identifier(role)} TO {second}; ALTER ROLE {second} SET role = {literal(role)};"
@@ -127,16 +129,16 @@ def make_second(topology: Topology, leader: str, role: str) -> str:
     return name
 
 
-def make_reader(topology: Topology, leader: str, database: str) -> str:
+def create_reader_account(topology: Topology, leader: str, database: str) -> str:
     """Create a database's read-only account, without a password, and return its name.
 
     It does not use pg_read_all_data, which would also expose every password verifier.
     """
     owner = topology.settings.databases[database]
-    name = suffixed(owner, READER)
+    name = suffixed(owner, READER_SUFFIX)
     known = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = "
     known += f"{literal(name)};"
-    if run_sql(topology, leader, known) not in ("", f"{READS}\n"):
+    if run_sql(topology, leader, known) not in ("", f"{READER_COMMENT}\n"):
         raise CitadelleError(
             f"PostgreSQL a déjà un rôle « {name} », fait par quelqu'un d'autre : renommez-le "
             "(ALTER ROLE … RENAME TO …)."
@@ -144,10 +146,10 @@ def make_reader(topology: Topology, leader: str, database: str) -> str:
     run_sql(
         topology,
         leader,
-        f"{_create_role_sql(name)}COMMENT ON ROLE {identifier(name)} IS '{READS}';",
+        f"{_create_role_sql(name)}COMMENT ON ROLE {identifier(name)} IS '{READER_COMMENT}';",
     )
     run_sql(topology, leader, _copy_settings_sql(topology, leader, owner, name))
-    run_sql(topology, leader, declared.rights(owner, name, writes=False), database=database)
+    run_sql(topology, leader, declared.grants_sql(owner, name, writes=False), database=database)
     return name
 
 
@@ -156,11 +158,11 @@ def _copy_settings_sql(topology: Topology, leader: str, owner: str, account: str
 
     def of(role: str) -> dict[str | None, dict[str, str]]:
         rows = json.loads(run_sql(topology, leader, role_settings.OF_ROLE.format(literal(role))))
-        return {base: role_settings.parsed(setconfig) for base, setconfig in rows}
+        return {base: role_settings.parse(setconfig) for base, setconfig in rows}
 
     own = of(account)
     return "".join(
-        role_settings.given(account, base, found | own.get(base, {}))
+        role_settings.apply_sql(account, base, found | own.get(base, {}))
         for base, found in of(owner).items()
     )
 
@@ -191,7 +193,7 @@ def verifier(user: str, password: str) -> str:
     return made.decode()
 
 
-def verifies(stored: str, password: str) -> bool:
+def password_matches(stored: str, password: str) -> bool:
     """Tell whether a password matches a stored SCRAM-SHA-256 verifier (RFC 5802, section 3)."""
     try:
         scheme, iterations_salt, keys = stored.split("$")

@@ -14,7 +14,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 
 # Runs SQL as the superuser in a database, and returns its rows.
-Ask = Callable[[str, str], str]
+RunSql = Callable[[str, str], str]
 
 AT_ONCE = 4
 # The timeout of one call, long enough to rebuild an index of a large database.
@@ -65,18 +65,18 @@ COMMIT;
 """  # noqa: S608  # constants
 
 
-def on_primary(cluster: Cluster) -> Ask:
+def on_primary(cluster: Cluster) -> RunSql:
     """Return a function that runs long SQL statements on the primary."""
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     return lambda sql, name: postgres.run_sql(topology, leader, sql, database=name, seconds=SECONDS)
 
 
-def databases(run: Ask) -> list[str]:
+def databases(run: RunSql) -> list[str]:
     """Return the databases that accept connections."""
     return list(json.loads(run(DATABASES, "postgres")))
 
 
-def changed(run: Ask) -> list[str]:
+def outdated_databases(run: RunSql) -> list[str]:
     """Return the databases whose recorded collation versions differ from the library's."""
     names = databases(run)
     with ThreadPoolExecutor(AT_ONCE) as pool:
@@ -84,16 +84,16 @@ def changed(run: Ask) -> list[str]:
     return [name for name, answer in zip(names, answers, strict=True) if answer.strip() == "t"]
 
 
-def ensure(run: Ask, steps: Steps) -> None:
+def ensure(run: RunSql, steps: Steps) -> None:
     """Rebuild the affected indexes in every database; raise CitadelleError if one fails."""
-    if names := changed(run):
+    if names := outdated_databases(run):
         with steps.step("Index de textes refaits : ICU ou la libc a changé") as report:
             failed = [reason for name in names for reason in rebuild(run, name, report)]
-            refuse(failed, "invoke up")
+            raise_if_failed(failed, "invoke up")
 
 
 def rebuild(
-    run: Ask, database: str, report: Callable[[str], None], *, upgraded: bool = False
+    run: RunSql, database: str, report: Callable[[str], None], *, upgraded: bool = False
 ) -> list[str]:
     """Rebuild a database's indexes and return the errors; if none, record the new versions.
 
@@ -105,14 +105,14 @@ def rebuild(
     failed = []
     for done, oid in enumerate(indexes):
         report(f"{done} index sur {len(indexes)}")
-        for reason in refused(run, database, [REINDEX.format(oid)]):
+        for reason in try_statements(run, database, [REINDEX.format(oid)]):
             name = run(f"{SESSION} SELECT {oid}::regclass;", database).strip()
             failed.append(f"{reason} (index {name})")
     run(SESSION + (LEFTOVERS if failed else REFRESH), database)
     return failed
 
 
-def refused(run: Ask, database: str, statements: Iterable[str]) -> Iterator[str]:
+def try_statements(run: RunSql, database: str, statements: Iterable[str]) -> Iterator[str]:
     """Run each statement, and yield a message for each one that fails."""
     for statement in statements:
         try:
@@ -121,7 +121,7 @@ def refused(run: Ask, database: str, statements: Iterable[str]) -> Iterator[str]
             yield f"{database} : {str(error).rpartition('ERROR: ')[2].strip().splitlines()[0]}"
 
 
-def refuse(failed: list[str], command: str) -> None:
+def raise_if_failed(failed: list[str], command: str) -> None:
     """Raise CitadelleError if some indexes could not be rebuilt."""
     if failed:
         raise CitadelleError(

@@ -9,7 +9,7 @@ from citadelle.base.numbers import count, quantity
 from citadelle.model.parsing import locales
 
 # A message lists at most this many names, then gives their total.
-NAMED = 20
+MAX_NAMES = 20
 EVERYBODY = ""
 
 
@@ -31,7 +31,7 @@ class Inventory:
         return self.settings.get(EVERYBODY, {}) | self.settings.get(role, {})
 
 
-def order(options: Mapping[str, str]) -> dict[str, str]:
+def normalized_locale(options: Mapping[str, str]) -> dict[str, str]:
     """Return a database's encoding, sort order and character classes, in normalized form."""
     encoding, provider = options.get("ENCODING", ""), options.get("LOCALE_PROVIDER", "libc")
     collate, ctype = (
@@ -46,9 +46,9 @@ def order(options: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in found.items() if value}
 
 
-def substitutions(source: Mapping[str, str], result: Mapping[str, str]) -> Iterator[str]:
+def locale_differences(source: Mapping[str, str], result: Mapping[str, str]) -> Iterator[str]:
     """Yield the encoding and locale differences, or a notice that the source states none."""
-    before, after = order(source), order(result)
+    before, after = normalized_locale(source), normalized_locale(result)
     if not before:
         taken = ", ".join(after.values())
         yield f"Sans --create, un fichier SQL ne dit ni encodage ni locale ; ici : {taken}."
@@ -57,7 +57,7 @@ def substitutions(source: Mapping[str, str], result: Mapping[str, str]) -> Itera
             yield f"{name} : {after.get(name)} au lieu de {value}."
 
 
-def collations(names: Iterable[str], encoding: str) -> Iterator[str]:
+def collation_differences(names: Iterable[str], encoding: str) -> Iterator[str]:
     """Yield a message for each collation of the source that an ICU collation replaces here."""
     for name in sorted(names):
         if (here := locales.collation(name, encoding)) != name and not locales.libc(name, encoding):
@@ -72,7 +72,7 @@ def differences(
     ``application`` is the application's role at the source, then here. The privileges of the roles
     in ``ours`` are ignored.
     """
-    yield from substitutions(source.options, result.options)
+    yield from locale_differences(source.options, result.options)
     if absent := source.objects.keys() - result.objects.keys():
         yield f"Absents ici : {_listed(absent)}."
     moved: dict[str, list[str]] = {}
@@ -106,7 +106,9 @@ def _settings(source: Inventory, result: Inventory, application: tuple[str, str]
 
 def _listed(names: Iterable[str]) -> str:
     found = sorted(names)
-    return " ; ".join(found[:NAMED]) + (f"… ({len(found)} en tout)" if found[NAMED:] else "")
+    return " ; ".join(found[:MAX_NAMES]) + (
+        f"… ({len(found)} en tout)" if found[MAX_NAMES:] else ""
+    )
 
 
 def verdict(found: Collection[str]) -> str:

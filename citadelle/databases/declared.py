@@ -14,7 +14,7 @@ from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spe
 from citadelle.deploy import render
 from citadelle.model.catalog import (
     DBA,
-    DBA_POWERS,
+    DBA_PREDEFINED_ROLES,
     Database,
     Extension,
     Pairs,
@@ -28,7 +28,7 @@ from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
-TRIED = "DATABASE template1"
+TRIAL_TARGET = "DATABASE template1"
 # A cluster created before the image had these locales lacks their collations in template0.
 COLLATIONS = """
 SELECT pg_import_system_collations('pg_catalog')
@@ -36,7 +36,7 @@ WHERE NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'fr_FR.utf8');
 """
 
 
-def look(topology: Topology, leader: str) -> State:
+def observe(topology: Topology, leader: str) -> State:
     """Return the primary's current databases, roles and slots."""
     return State.parse(run_sql(topology, leader, state.QUERY))
 
@@ -46,7 +46,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
 
     Nothing is changed. With ``new_image``, extensions are not checked: that image may have them.
     """
-    s, found = topology.settings, look(topology, leader)
+    s, found = topology.settings, observe(topology, leader)
     problems = [*state.conflicts(s, found)]
     changed = {one.key for one in state.differences(topology, found)}
     databases = [one for one in s.catalog.databases if (DATABASE, one.name) in changed]
@@ -61,7 +61,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
     trials: dict[Database | Role, str] = {
         **{one: _trial_sql(one, new=one.name not in found.databases) for one in databases},
         **{
-            r: _settings_sql(TRIED, r.settings, ())
+            r: _settings_sql(TRIAL_TARGET, r.settings, ())
             for r in s.catalog.roles
             if r.group or (ROLE, r.name) in changed
         },
@@ -77,7 +77,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
 
 
 def _trial_sql(one: Database, *, new: bool) -> str:
-    sql = _settings_sql(TRIED, one.settings, ())
+    sql = _settings_sql(TRIAL_TARGET, one.settings, ())
     if new and one.locale not in ("", "C", "C.UTF-8"):
         sql += "SET LOCAL icu_validation_level = error; CREATE SCHEMA IF NOT EXISTS citadelle;\n"
         sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
@@ -95,14 +95,16 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
     Raises:
         CitadelleError: for the databases that PostgreSQL rejected, after the others are done.
     """
-    s, found = topology.settings, look(topology, leader)
+    s, found = topology.settings, observe(topology, leader)
     if not (differences := {one.key: one for one in state.differences(topology, found)}):
         return False
     if problems := [*state.conflicts(s, found)]:
         raise CitadelleError("\n".join(problems))
     run = partial(run_sql, topology, leader)
     databases = [one for one in s.catalog.databases if (DATABASE, one.name) in differences]
-    holders = dict.fromkeys(name for one in s.catalog.databases for name in state.holders(s, one))
+    holders = dict.fromkeys(
+        name for one in s.catalog.databases for name in state.group_roles(s, one)
+    )
     roles = [*(role.name for role in s.catalog.roles), *holders]
     run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
     for one in databases:
@@ -125,10 +127,10 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
     return True
 
 
-def again(topology: Topology, leader: str, one: Database) -> None:
+def reapply(topology: Topology, leader: str, one: Database) -> None:
     """Reapply the declaration of a replaced database, ignoring other differences and conflicts."""
-    s, found = topology.settings, look(topology, leader)
-    holders = {*state.holders(s, one)} - found.roles.keys()
+    s, found = topology.settings, observe(topology, leader)
+    holders = {*state.group_roles(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
     _apply_database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
 
@@ -140,7 +142,7 @@ def _apply_slot(topology: Topology, leader: str, slot: Slot, one: Difference, th
     run_sql(topology, leader, _record_sql(one.key, one.now))
 
 
-def creation(s: Settings, one: Database) -> str:
+def creation_sql(s: Settings, one: Database) -> str:
     """Return SQL that creates an empty database, with no privilege for PUBLIC.
 
     A language locale sorts with ICU, whose version is recorded: `invoke doctor` reports a change.
@@ -152,7 +154,7 @@ def creation(s: Settings, one: Database) -> str:
     elif locale == "C.UTF-8":
         order, letters = "builtin BUILTIN_LOCALE 'C.UTF-8'", locale
     else:
-        order, letters = f"icu ICU_LOCALE '{locale}'", locales.letters(encoding)
+        order, letters = f"icu ICU_LOCALE '{locale}'", locales.default_ctype(encoding)
     collate = one.lc_collate or letters
     order = f"LOCALE_PROVIDER {'libc' if one.lc_collate else order} LC_COLLATE '{collate}'"
     order += f" LC_CTYPE '{one.lc_ctype or collate}'"
@@ -169,17 +171,19 @@ def _apply_database(
     s, key = topology.settings, (DATABASE, one.name)
     inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
     if new:
-        sql = creation(s, one) + _record_sql(key, {"owner": one.owner})
+        sql = creation_sql(s, one) + _record_sql(key, {"owner": one.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     former = [name for name, _ in before.get("settings", ())]
     settings = _settings_sql(f"DATABASE {identifier(one.name)}", one.settings, former)
     accounts = s.catalog.accounts(Role(one.owner))
-    settings += role_settings.overridden(accounts, _changed(before, one.settings), one.name)
+    settings += role_settings.reset_overrides_sql(
+        accounts, _changed(before, one.settings), one.name
+    )
     sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
     for profile in state.profiles(s, one):
-        sql += granted(one.owner, one.holder(profile), profile)
+        sql += profile_grants_sql(one.owner, one.group_role(profile), profile)
     sql += COLLATIONS if new else ""
-    if DBA in state.holders(s, one):
+    if DBA in state.group_roles(s, one):
         sql += render.template("postgresql/dba.sql.j2", d=one)
     oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
     if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
@@ -208,15 +212,15 @@ def _can_install(topology: Topology, leader: str, wanted: Iterable[Extension]) -
     )
 
 
-def rights(owner: str, role: str, *, writes: bool) -> str:
+def grants_sql(owner: str, role: str, *, writes: bool) -> str:
     """Return SQL that lets a role read, or also write, an owner's present and future objects."""
     return render.template("postgresql/droits.sql.j2", owner=owner, role=role, writes=writes)
 
 
-def granted(owner: str, role: str, profile: Profile) -> str:
+def profile_grants_sql(owner: str, role: str, profile: Profile) -> str:
     """Return SQL that grants a role the privileges of a profile in the current database."""
     if profile is not Profile.CONNECT:
-        return rights(owner, role, writes=profile is Profile.WRITE)
+        return grants_sql(owner, role, writes=profile is Profile.WRITE)
     order = "'GRANT CONNECT, TEMPORARY ON DATABASE %I TO %I'"
     return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n"
 
@@ -240,7 +244,9 @@ def _role_settings_sql(s: Settings, one: Difference, there: Collection[str]) -> 
         _settings_sql(f"ROLE {identifier(n)}", one.now.get("settings", ()), former)
         for n in accounts
     )
-    hiding = role_settings.overridden(accounts, _changed(one.before, one.now.get("settings", ())))
+    hiding = role_settings.reset_overrides_sql(
+        accounts, _changed(one.before, one.now.get("settings", ()))
+    )
     return f"BEGIN;\n{''.join(orders)}{hiding}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
 
 
@@ -262,10 +268,12 @@ def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[s
                 if name.endswith(f":{Profile.CONNECT}")
             )
             if {"ldap", "dba"} & {*one.now, *one.before}:
-                yield render.template("postgresql/personne.sql.j2", **values, powers=DBA_POWERS)
+                yield render.template(
+                    "postgresql/personne.sql.j2", **values, powers=DBA_PREDEFINED_ROLES
+                )
             yield _record_sql(one.key, one.now if record else one.now | {"sql": ""})
         elif not one.now:
-            yield forgetting(one.key)
+            yield forget_sql(one.key)
 
 
 def _record_sql(key: Key, spec: Spec) -> str:
@@ -276,7 +284,7 @@ def _record_sql(key: Key, spec: Spec) -> str:
     )
 
 
-def forgetting(key: Key) -> str:
+def forget_sql(key: Key) -> str:
     """Return SQL that deletes a record, so that an absent database or slot may be created again."""
     return (
         f"DELETE FROM citadelle.declared WHERE (kind, name) = ({', '.join(map(literal, key))});\n"  # noqa: S608  # literals

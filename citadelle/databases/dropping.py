@@ -11,17 +11,17 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, slots
 from citadelle.databases.dump import loader
 from citadelle.databases.state import DATABASE, ROLE, SLOT
-from citadelle.model.catalog import SHARED, Database, Profile
+from citadelle.model.catalog import GROUP_PROFILES, Database, Profile
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
-from citadelle.model.parsing.variables import READER, SECOND
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.topology import Topology
 
 # The owners are recorded first: once the database is undeclared and dropped, nothing names them.
-NOTED = """
+MARKER_TABLE = """
 SET client_min_messages = warning;
 CREATE TABLE IF NOT EXISTS citadelle.dropping (name text, owner text, PRIMARY KEY (name, owner));
 """
-LOOK = r"""
+PLAN_QUERY = r"""
 SELECT json_build_object(
   'size', (SELECT pg_database_size(oid) FROM pg_database WHERE datname = {name}),
   'sessions', ARRAY(SELECT usename || ' (' || count(*) || ')' FROM pg_stat_activity
@@ -71,10 +71,12 @@ class DropPlan:
     begun: bool
 
 
-def look(topology: Topology, leader: str, name: str) -> DropPlan:
+def plan_drop(topology: Topology, leader: str, name: str) -> DropPlan:
     """Return the drop plan; raise CitadelleError if the database is unknown or in use."""
-    s, found = topology.settings, declared.look(topology, leader)
-    first, _, second = run_sql(topology, leader, LOOK.format(name=literal(name))).partition("\n")
+    s, found = topology.settings, declared.observe(topology, leader)
+    first, _, second = run_sql(topology, leader, PLAN_QUERY.format(name=literal(name))).partition(
+        "\n"
+    )
     there, noted = json.loads(first), json.loads(second.strip() or "[]")
     applied = name in s.databases or (DATABASE, name) in found.applied or bool(noted)
     if there["size"] is None and not applied:
@@ -86,7 +88,7 @@ def look(topology: Topology, leader: str, name: str) -> DropPlan:
     own = [slot for slot, one in found.slots.items() if one["database"] == name]
     known = {*filter(None, owners)}
     # The previous state of a database, kept under another name, has the original's group roles.
-    holders = {*there["holders"], *map(Database(name).holder, SHARED)}
+    holders = {*there["holders"], *map(Database(name).group_role, GROUP_PROFILES)}
     return DropPlan(
         name, there["size"], there["sessions"], own, known, holders, applied, bool(noted)
     )
@@ -96,15 +98,17 @@ def roles_of(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str],
     """Return the database's roles, and those to drop; ``topology`` no longer declares it."""
     catalog = topology.settings.catalog
     serving = {role.name for role in catalog.roles}
-    serving |= {other.holder(profile) for other in catalog.databases for profile in Profile}
+    serving |= {other.group_role(profile) for other in catalog.databases for profile in Profile}
     roles = sorted(one.holders)
     roles += [
-        suffixed(o, end) for o in sorted(one.owners - serving) for end in (SECOND, READER, "")
+        suffixed(o, end)
+        for o in sorted(one.owners - serving)
+        for end in (SECOND_SUFFIX, READER_SUFFIX, "")
     ]
     roles = [role for role in roles if role not in serving]
     sql = UNUSED.format(
         name=literal(one.name),
-        brought=literal(loader.BROUGHT),
+        brought=literal(loader.DUMP_ROLE_COMMENT),
         serving=", ".join(map(literal, sorted(serving))),
         roles=", ".join(map(literal, roles)),
     )
@@ -122,13 +126,13 @@ def without_access(groups: Mapping[str, Collection[str]]) -> list[str]:
 def begin(topology: Topology, leader: str, one: DropPlan) -> None:
     """Record what :func:`finish` needs, in case this command is killed."""
     rows = ", ".join(f"({literal(one.name)}, {literal(owner)})" for owner in ("", *one.owners))
-    sql = f"{NOTED}INSERT INTO citadelle.dropping VALUES {rows} ON CONFLICT DO NOTHING;"  # noqa: S608  # literals
+    sql = f"{MARKER_TABLE}INSERT INTO citadelle.dropping VALUES {rows} ON CONFLICT DO NOTHING;"  # noqa: S608  # literals
     run_sql(topology, leader, sql)
 
 
 def finish(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], list[str]]:
     """Drop a database that is no longer declared; return the roles dropped, and those kept."""
-    before = declared.look(topology, leader).roles.keys()
+    before = declared.observe(topology, leader).roles.keys()
     for slot in one.slots:
         slots.drop(topology, leader, slot)
     statement = f"DROP DATABASE IF EXISTS {identifier(one.name)} WITH (FORCE);"
@@ -136,10 +140,10 @@ def finish(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], l
     roles, unused = roles_of(topology, leader, one)
     keys = [(DATABASE, one.name), *((SLOT, slot) for slot in one.slots)]
     sql = "".join(f"DROP ROLE {identifier(role)};\n" for role in unused)
-    sql += "".join(map(declared.forgetting, (*keys, *((ROLE, role) for role in unused))))
+    sql += "".join(map(declared.forget_sql, (*keys, *((ROLE, role) for role in unused))))
     run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
     loader.clear(topology, leader)
-    found = declared.look(topology, leader)
+    found = declared.observe(topology, leader)
     if one.name in found.databases or found.roles.keys() & unused:
         raise CitadelleError(f"« {one.name} » ou ses rôles sont encore là : relancez.")
     run_sql(topology, leader, f"DELETE FROM citadelle.dropping WHERE name = {literal(one.name)};")  # noqa: S608  # a literal

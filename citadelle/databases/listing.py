@@ -12,7 +12,7 @@ from citadelle.clients.postgres import run_sql
 from citadelle.model.catalog import Profile
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import quoting
-from citadelle.model.parsing.variables import READER
+from citadelle.model.parsing.variables import READER_SUFFIX
 
 QUERY = """
 SELECT jsonb_build_array(
@@ -35,7 +35,7 @@ WAYS = {
 }
 
 
-def look(cluster: Cluster) -> list[dict[str, Any]]:
+def describe(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the databases sorted by name, in the stable format documented in docs/bases.md."""
     s, leader = cluster.settings, Patroni(cluster).require_leader()
     sql = f"SET timezone = {quoting.literal(s.time_zone)};{QUERY}"
@@ -44,7 +44,7 @@ def look(cluster: Cluster) -> list[dict[str, Any]]:
     for role in s.catalog.roles:
         admin = dict.fromkeys(s.databases, "dba") if s.catalog.is_dba(role) else {}
         for base, profile in {**admin, **s.catalog.profiles(role)}.items():
-            reader = quoting.suffixed(role.name, READER)
+            reader = quoting.suffixed(role.name, READER_SUFFIX)
             accounts.setdefault(base, []).extend(
                 {"name": name, "profile": Profile.READ if name == reader else profile}
                 | {"networks": s.catalog.networks(role), **roles[name]}

@@ -100,7 +100,7 @@ def drop(topology: Topology, leader: str, name: str) -> None:
     wait_until(kept, f"Copies du slot {name}", READY_SECONDS)
 
 
-def described(topology: Topology, leader: str, name: str) -> str:
+def describe(topology: Topology, leader: str, name: str) -> str:
     """Return, in French, a slot's state, its lag and the standbys that have a copy."""
     if not (output := run_sql(topology, leader, DESCRIBED.format(literal(name))).strip()):
         return f"Le slot {name} n'existe plus."

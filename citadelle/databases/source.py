@@ -63,7 +63,7 @@ class Source:
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
         argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:
-            with pipes.through("pg_dump", argv, lambda _: None) as lines:
+            with pipes.pipe_through("pg_dump", argv, lambda _: None) as lines:
                 yield from lines
         except BaseException:
             with suppress(CitadelleError):  # the source may be what failed

@@ -12,7 +12,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.base.workspace import ROOT
-from citadelle.model.catalog import DBA, SHARED, Database, Profile, Role, refusal
+from citadelle.model.catalog import DBA, GROUP_PROFILES, Database, Profile, Role, refusal
 from citadelle.model.settings import Settings, tuning
 from citadelle.model.topology import Topology
 
@@ -141,13 +141,13 @@ def _stored(values: Spec) -> Spec:
 def profiles(s: Settings, database: Database) -> list[Profile]:
     """Return the profiles that roles have in a database, except the owner profile."""
     given = {p for role in s.catalog.roles for name, p in role.databases if name == database.name}
-    return [profile for profile in SHARED if profile in given]
+    return [profile for profile in GROUP_PROFILES if profile in given]
 
 
-def holders(s: Settings, database: Database) -> list[str]:
+def group_roles(s: Settings, database: Database) -> list[str]:
     """Return the group roles that hold privileges in a database, except its owner."""
     dba = [DBA] if any(role.dba for role in s.catalog.roles) else []
-    return [*(database.holder(profile) for profile in profiles(s, database)), *dba]
+    return [*(database.group_role(profile) for profile in profiles(s, database)), *dba]
 
 
 def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
@@ -175,7 +175,7 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
 
 def _role_spec(s: Settings, role: Role, state: State) -> Spec:
     known = {one.name: one for one in s.catalog.databases}
-    group_names = {known[name].holder(profile) for name, profile in role.databases}
+    group_names = {known[name].group_role(profile) for name, profile in role.databases}
     group_names |= {DBA} if role.dba else set()
     owned = (known[n] for n, p in s.catalog.profiles(role).items() if p is Profile.OWNER)
     owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
@@ -253,7 +253,7 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
                 )
 
 
-def unstartable(s: Settings, state: State) -> Iterator[str]:
+def startup_blockers(s: Settings, state: State) -> Iterator[str]:
     """Yield the reasons why PostgreSQL would not restart with these settings."""
     if state.slots and tuning.shared(s)["wal_level"] != "logical":
         yield (

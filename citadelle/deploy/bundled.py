@@ -10,25 +10,27 @@ from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 
 # airgap-install lists here, with their IDs, the images that it checked against what was signed.
-CARRIED = SITE / ".citadelle-images.json"
+VERIFIED_FILE = SITE / ".citadelle-images.json"
 # The label of an image to which files were added. Its value is the ID of the bundle image that
 # lacks them, because labels are inherited: a later bundle may carry this image, files included.
-EXTENDED = "extended"
+EXTENDED_LABEL = "extended"
 
 
-def verified() -> dict[str, str]:
+def verified_ids() -> dict[str, str]:
     """Return the identifiers of the images that airgap-install has verified, by name."""
-    found: dict[str, str] = json.loads(CARRIED.read_bytes()) if CARRIED.is_file() else {}
+    found: dict[str, str] = (
+        json.loads(VERIFIED_FILE.read_bytes()) if VERIFIED_FILE.is_file() else {}
+    )
     return found
 
 
-def before(names: Iterable[str]) -> list[str]:
+def earlier_bundle_images(names: Iterable[str]) -> list[str]:
     """Return the names of the images of earlier bundles from which these images were derived."""
-    origins, rows = {*map(origin, names)}, engine.images.identifiers().items()
-    return sorted(name for name, one in rows if one in origins and name not in verified())
+    origins, rows = {*map(bundle_origin, names)}, engine.images.identifiers().items()
+    return sorted(name for name, one in rows if one in origins and name not in verified_ids())
 
 
-def require_same(image: str, verified: Mapping[str, str]) -> str:
+def require_verified(image: str, verified: Mapping[str, str]) -> str:
     """Return an image's ID, after checking that it is the verified one: anybody can retag."""
     found = engine.images.get(image).id
     if found != verified[image]:
@@ -38,12 +40,12 @@ def require_same(image: str, verified: Mapping[str, str]) -> str:
     return found
 
 
-def origin(image: str) -> str | None:
+def bundle_origin(image: str) -> str | None:
     """Return the ID of the bundle image from which this image was derived, if any."""
     return engine.images.get(image).labels.get("bundle")
 
 
-def extended(image: str) -> bool:
+def is_extended(image: str) -> bool:
     """Tell whether an image has files that the bundle image it was derived from lacks."""
-    added_to = engine.images.get(image).labels.get(EXTENDED)
-    return bool(added_to) and added_to == origin(image)
+    added_to = engine.images.get(image).labels.get(EXTENDED_LABEL)
+    return bool(added_to) and added_to == bundle_origin(image)

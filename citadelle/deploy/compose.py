@@ -23,11 +23,11 @@ from citadelle.clients.confined import owned
 from citadelle.deploy import delivery, disk_checks, images, reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import directory, dns_names
-from citadelle.model.network.flows import outside, published
+from citadelle.model.network.flows import external_servers, published
 from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology, credentials, endpoints, open_files
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
-from citadelle.model.topology.inventory import kind_of, reserved
+from citadelle.model.topology.inventory import kind_of, possible_names
 from citadelle.model.topology.machine import Machine
 from citadelle.model.topology.networks import NETWORKS
 from citadelle.model.topology.roles import UID
@@ -36,7 +36,7 @@ TEMPLATE = "compose.yaml.j2"
 # This file is written beside build/compose.env.
 FILE = "compose.yaml"
 INTERNAL_SECRETS = "INTERNAL_SECRETS"
-SECRET_DIGESTS = (INTERNAL_SECRETS, *credentials.KEPT)
+SECRET_DIGESTS = (INTERNAL_SECRETS, *credentials.IRREPLACEABLE)
 AUTHORITY = "AUTHORITY_"
 # The variable that records the DNS names that were applied.
 NAMES = "DNS_NAMES"
@@ -46,7 +46,13 @@ LABEL = "definition"
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
 # The kinds of port that Compose does not need: published ports, and those of external servers.
-ELSEWHERE = ("port/hôte", "port/alertes", "port/copie", "port/ancien serveur", "port/annuaire")
+UNUSED_PORT_KINDS = (
+    "port/hôte",
+    "port/alertes",
+    "port/copie",
+    "port/ancien serveur",
+    "port/annuaire",
+)
 
 
 def file(
@@ -76,11 +82,11 @@ def file(
         wal=WAL,
         gauges=partial(_gauges, topology),
         kind_of=kind_of,
-        reserved=reserved,
+        reserved=possible_names,
         load_balancers=LOAD_BALANCERS,
         relay_names=directory.relay_names(topology.settings),
         open_files=open_files.limits(topology),
-        outside=partial(outside, topology),
+        outside=partial(external_servers, topology),
         told={c.name: dns_names.environment(topology, c) for c in topology.containers},
         hosts={c.name: dns_names.hosts(topology, c) for c in topology.containers},
         ports={node: _published(topology, node) for node in topology.nodes},
@@ -115,7 +121,10 @@ def _published(topology: Topology, node: str) -> list[str]:
     """Return the ports that a node publishes, in Compose's syntax."""
     if not topology.several:
         points = (point for point in topology.endpoints if point.node == node)
-        return [f"${{BIND_ADDRESS}}:{p.port}:${{{endpoints.inner(p.service)}}}" for p in points]
+        return [
+            f"${{BIND_ADDRESS}}:{p.port}:${{{endpoints.container_port_variable(p.service)}}}"
+            for p in points
+        ]
     address = topology.machine(node).address
     return [f"{address}:${{{port}}}:${{{port}}}" for port in published(kind_of(node))]
 
@@ -126,7 +135,7 @@ def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str,
     ports = {
         name: str(getattr(s, field.name))
         for name, field in FIELDS.items()
-        if (kind := field.metadata["kind"]).startswith("port/") and kind not in ELSEWHERE
+        if (kind := field.metadata["kind"]).startswith("port/") and kind not in UNUSED_PORT_KINDS
     }
     return {
         "CLUSTER_NAME": s.cluster_name,
@@ -145,30 +154,32 @@ def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str,
     }
 
 
-def remembered(topology: Topology, authorities: Mapping[str, str]) -> dict[str, str]:
+def recorded_values(topology: Topology, authorities: Mapping[str, str]) -> dict[str, str]:
     """Return the values recorded only to detect a change that is forbidden or cannot be rolled.
 
     ``authorities`` maps each plane to the digest of its CA. Secrets are recorded only as digests.
     """
     settings = topology.settings
     named = {
-        asked(settings, one) for found in dns_names.resolving(topology).values() for one in found
+        recorded_dns_name(settings, one)
+        for found in dns_names.resolving(topology).values()
+        for one in found
     }
     return {
         **({NAMES: ",".join(sorted(named))} if named else {}),
-        **{remembered_authority(plane): digest for plane, digest in authorities.items()},
+        **{authority_variable(plane): digest for plane, digest in authorities.items()},
         **{name: str(getattr(settings, name.lower())) for name in (*FROZEN, MAJOR)},
-        **{name: credentials.digest(settings, name) for name in credentials.KEPT},
+        **{name: credentials.digest(settings, name) for name in credentials.IRREPLACEABLE},
         INTERNAL_SECRETS: credentials.internal_digest(settings.secrets()),
     }
 
 
-def asked(settings: Settings, server: dns_names.Named) -> str:
+def recorded_dns_name(settings: Settings, server: dns_names.NamedServer) -> str:
     """Return the recorded form of a DNS name: the name and the DNS servers that resolved it."""
     return "@".join((server.name, *settings.dns_servers))
 
 
-def remembered_authority(plane: str) -> str:
+def authority_variable(plane: str) -> str:
     """Return the name of the variable that records a plane's certificate authority."""
     return f"{AUTHORITY}{plane.upper().replace('-', '_')}"
 
@@ -188,7 +199,7 @@ def env_file(content: Mapping[str, str]) -> str:
 def wanted(cluster: Cluster) -> dict[str, str]:
     """Return the desired ``build/compose.env``: Compose's variables and the recorded values."""
     ca, tag = pki.fingerprint(cluster.home), images.tag(cluster.topology)
-    kept = remembered(cluster.topology, pki.authorities(cluster.home))
+    kept = recorded_values(cluster.topology, pki.authorities(cluster.home))
     return values(cluster.topology, ca, tag) | kept
 
 

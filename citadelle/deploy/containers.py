@@ -20,7 +20,7 @@ UNKNOWN = "unknown"
 HEALTH_SECONDS = 6
 # The containers by short name; then those together with the error of each unreachable machine.
 Found = dict[str, engine.Container]
-Looked = tuple[Found, dict[str, str]]
+Observation = tuple[Found, dict[str, str]]
 
 
 def inspected(cluster: Cluster, *machines: Machine) -> Found:
@@ -30,7 +30,7 @@ def inspected(cluster: Cluster, *machines: Machine) -> Found:
     return {cluster.topology.short(c.name): c for c in found}
 
 
-def look(cluster: Cluster) -> Looked:
+def observe(cluster: Cluster) -> Observation:
     """Return the containers of the reachable machines, and the error of each unreachable one."""
     silent = {}
 
@@ -47,9 +47,9 @@ def look(cluster: Cluster) -> Looked:
     return {name: container for each in found for name, container in each.items()}, silent
 
 
-def silent(cluster: Cluster, nodes: Iterable[str]) -> list[str]:
+def unreachable(cluster: Cluster, nodes: Iterable[str]) -> list[str]:
     """Return those of the given nodes whose machine is unreachable."""
-    machines = look(cluster)[1] if cluster.topology.several else {}
+    machines = observe(cluster)[1] if cluster.topology.several else {}
     return [node for node in nodes if cluster.topology.machine(node).name in machines]
 
 
@@ -60,7 +60,7 @@ def images(topology: Topology, found: Found) -> set[str]:
 
 def health(cluster: Cluster) -> dict[str, str]:
     """Return the health of each container: ``healthy`` or the engine's word for its state."""
-    return words(cluster.topology, *look(cluster))
+    return states(cluster.topology, *observe(cluster))
 
 
 def require_running(cluster: Cluster) -> None:
@@ -72,7 +72,7 @@ def require_running(cluster: Cluster) -> None:
         raise CitadelleError(f"Arrêtés : {', '.join(down)}. « invoke up » les relance.")
 
 
-def words(topology: Topology, found: Found, silent: dict[str, str]) -> dict[str, str]:
+def states(topology: Topology, found: Found, silent: dict[str, str]) -> dict[str, str]:
     """Return the state of each container of the topology, from the result of `observe`."""
     unknown = [c.name for c in topology.containers if topology.machine(c.node).name in silent]
     seen = {
@@ -115,7 +115,7 @@ def _passes_check(container: engine.Container) -> bool:
     return True
 
 
-def unstarted(topology: Topology, found: Found) -> list[str]:
+def failed_to_start(topology: Topology, found: Found) -> list[str]:
     """Return the containers that the engine failed to start, pause containers first.
 
     A container that somebody stopped or killed has no error, so it is not listed.
@@ -135,7 +135,7 @@ def without_disk(found: Found) -> list[str]:
 
 def stopped(topology: Topology, found: Found) -> list[str]:
     """Return the containers that are absent or stopped, except those that failed to start."""
-    failed, down = unstarted(topology, found), _down(topology, found)
+    failed, down = failed_to_start(topology, found), _down(topology, found)
     return [
         n for n in topology.container_names if n not in found or (n in down and n not in failed)
     ]

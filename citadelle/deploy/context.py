@@ -12,14 +12,14 @@ from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
-from citadelle.model.topology.inventory import kind_of, reserved
+from citadelle.model.topology.inventory import kind_of, possible_names
 from citadelle.model.topology.roles import Container, Role
 
 # For each listener of a pod: the connections that its packet filter allows from each node of the
 # flow table, and from all other addresses together. A node needs a few health checks or calls at a
 # time, or ten WAL senders and a base backup; the settings decide for the tunnel. The other
 # addresses are the operator's tools: `invoke bench --many` opens a hundred clients.
-BOUNDS = {
+CONNECTION_LIMITS = {
     "rest": (30, 30),
     "postgresql": (40, 110),
     "tunnel": (None, 30),
@@ -37,7 +37,7 @@ OPERATOR_SHARE = 40
 BROWSER_SHARE = 20
 
 
-def given(topology: Topology, container: Container) -> dict[str, object]:
+def variables(topology: Topology, container: Container) -> dict[str, object]:
     """Return the template variables of a container."""
     return _common(topology, container) | _SPECIFIC[container.role](topology, container)
 
@@ -51,9 +51,9 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "pg": topology.pg,
         "haproxy": topology.haproxy,
         "direct": topology.direct_connections,
-        "sessions": pools.session_room(topology),
+        "sessions": pools.session_capacity(topology),
         "direct_per_address": topology.direct_per_address,
-        "mark": dns_names.MARK if dns_names.of(topology, container) else None,
+        "mark": dns_names.MARK if dns_names.named_servers(topology, container) else None,
     }
     if container.role is not Role.TOOLS:
         values["dc"] = topology.datacenter(container.node)
@@ -80,14 +80,14 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "etcd": sorted(topology.etcd, key=distance),
         "address": topology.address(container.node, "pg"),
         "pods": [topology.address(node, "pg") for node in topology.pg],
-        "members": reserved("pg"),
+        "members": possible_names("pg"),
         "poolers": topology.pooler_addresses(),
         "pool": topology.subnets["pool"],
         "sync_priority": topology.sync_priority(container.node),
         "priority": topology.priority(container.node),
         "repository": topology.backup,
         "audited": audited(topology),
-        "ciphers": client_tls.CIPHERS,
+        "ciphers": client_tls.TLS12_CIPHERS,
         "chosen": tuning.local(topology.settings),
         "ldap": directory,
         "accesses": topology.settings.catalog.accesses(),
@@ -103,12 +103,12 @@ def audited(topology: Topology) -> list[str]:
 
 
 def _gateway(topology: Topology, container: Container) -> dict[str, object]:
-    pods = [topology.address(node, net) for node in reserved("pg") for net in ("dcs", "pg")]
+    pods = [topology.address(node, net) for node in possible_names("pg") for net in ("dcs", "pg")]
     return {
         "address": topology.address(container.node, "pg"),
-        "members": reserved("pg"),
+        "members": possible_names("pg"),
         "watcher": WATCH,
-        "forbidden": [*pods, *(topology.address(node, "dcs") for node in reserved("etcd"))],
+        "forbidden": [*pods, *(topology.address(node, "dcs") for node in possible_names("etcd"))],
         "poolers": topology.pooler_addresses(),
     }
 
@@ -124,10 +124,10 @@ def _pause_container(topology: Topology, container: Container) -> dict[str, obje
         "listeners": [
             _listener_limits(topology, listener, container.node) for listener in listeners
         ],
-        "nat": nat.links(topology, container.node),
+        "nat": nat.rules(topology, container.node),
         "machine": topology.gateway_address(listeners[0].network),
         "share": OPERATOR_SHARE,
-        "ldap_waiting": directory.waiting(topology) if kind == "pg" else 0,
+        "ldap_waiting": directory.max_pending_logins(topology) if kind == "pg" else 0,
         "relay": topology.address("import", "pg"),
         "only_from": topology.only_from if kind == "watch" else None,
     }
@@ -139,7 +139,7 @@ def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[s
         flow.source for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)
     }
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
-    each, others = BOUNDS[listener.name]
+    each, others = CONNECTION_LIMITS[listener.name]
     if each:
         # Beyond four nodes, the allowance of four is shared among them.
         each = 4 * each // max(4, len(nodes))
@@ -183,8 +183,8 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "accesses": topology.settings.catalog.accesses(),
         "bridge_within": topology.bridge_within,
         "entries": pools.entries(topology),
-        "protocols": client_tls.pooler_protocols(topology.settings),
-        "ciphers": client_tls.CIPHERS,
+        "protocols": client_tls.pooler_tls_protocols(topology.settings),
+        "ciphers": client_tls.TLS12_CIPHERS,
     }
 
 
@@ -192,7 +192,7 @@ def _import(topology: Topology, _container: Container) -> dict[str, object]:
     rows = dns_names.relayed(topology.settings).items()
     servers = {relay: server for relay, server in rows if not dns_names.is_name(server[0])}
     # Future nodes are included, or this container's node would restart for each one that joins.
-    pods = [topology.address(node, "pg") for node in reserved("pg")]
+    pods = [topology.address(node, "pg") for node in possible_names("pg")]
     return {"pods": pods, "servers": servers}
 
 
@@ -203,7 +203,7 @@ def _guard(topology: Topology, container: Container) -> dict[str, object]:
         "only_from": topology.only_from,
         "watchers": _scrapers(topology, own),
         "upstream": LOAD_BALANCERS,
-        "nat": nat.links(topology, own),
+        "nat": nat.rules(topology, own),
     }
     dc = topology.datacenter(own)
     near = [node for node in topology.haproxy if topology.datacenter(node) == dc]
@@ -285,7 +285,7 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.PGBOUNCER: _pgbouncer,
     Role.HOLDER: _pause_container,
     Role.GUARD: _guard,
-    Role.VIP: lambda topology, container: vip.given(topology, container.node),
+    Role.VIP: lambda topology, container: vip.template_values(topology, container.node),
     Role.LOG: _nothing,
     Role.AGENT: _backup,
     Role.BACKUP: _backup,

@@ -25,7 +25,7 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
 from citadelle.model.topology.machine import LocatedName, Machine
-from citadelle.model.topology.roles import Container, Role, reader
+from citadelle.model.topology.roles import Container, Role, files_uid
 from citadelle.pki.site import folder
 
 # HAProxy takes certificate and key in one file.
@@ -83,11 +83,11 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     for plane in TRUSTED[container.role]:
         found[f"tls/ca-{plane}.crt"] = folder.trusted_by(cluster.home, plane, container.role)
     if container.role is Role.WATCH:
-        rules = render.template("watch/certificats.yml.j2", ends=pki.ends(cluster))
+        rules = render.template("watch/certificats.yml.j2", ends=pki.expiry_timestamps(cluster))
         found["certificats.yml"] = rules.encode()
     if container.role is Role.MIRROR:
         found |= _mirror_files(cluster.home)
-    found |= directory_files(cluster) if container.role is Role.PG else {}
+    found |= ldap_files(cluster) if container.role is Role.PG else {}
     # Mail and webhooks use this file name too, since by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):
@@ -115,7 +115,7 @@ def _mirror_files(home: Home) -> dict[str, bytes]:
     return found
 
 
-def directory_files(cluster: Cluster) -> dict[str, bytes]:
+def ldap_files(cluster: Cluster) -> dict[str, bytes]:
     """Return the files that PostgreSQL needs to reach the LDAP directory, if there is one."""
     if not (s := cluster.settings).ldap_address:
         return {}
@@ -164,7 +164,7 @@ def tar(
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for container in consumers:
-            owner = reader(container.role)
+            owner = files_uid(container.role)
             content = files(cluster, container)
             for directory in (container.name, f"{container.name}/tls"):
                 archive.addfile(_member(directory, owner, tarfile.DIRTYPE, 0o500))

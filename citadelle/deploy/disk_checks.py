@@ -14,7 +14,7 @@ from functools import cache
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import disk_volumes, engine, keeper
 from citadelle.clients.confined import labels
-from citadelle.clients.disk_volumes import COPY, ENGINE, SWITCH, Store, Survey
+from citadelle.clients.disk_volumes import COPY, ENGINE, SWITCH, DiskSurvey, Store
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
 from citadelle.model.topology.inventory import DISKS, kind_of, refusal
@@ -54,15 +54,15 @@ def movable(cluster: Cluster, machine: Machine) -> list[str]:
     ]
 
 
-def moves(cluster: Cluster, machine: Machine, places: Mapping[str, str]) -> list[Move]:
+def moves(cluster: Cluster, machine: Machine, locations: Mapping[str, str]) -> list[Move]:
     """Return the moves that a machine needs, given the current location of each volume."""
     wanted, found = paths(cluster.topology), []
     for volume in movable(cluster, machine):
         target = wanted.get(volume, ENGINE)
-        if volume in places:
-            if places[volume] != target or (is_wal(volume) and not target):
-                found.append(Move(volume, places[volume], target))
-        elif is_wal(volume) and target and f"data-{node_of(volume)}" in places:
+        if volume in locations:
+            if locations[volume] != target or (is_wal(volume) and not target):
+                found.append(Move(volume, locations[volume], target))
+        elif is_wal(volume) and target and f"data-{node_of(volume)}" in locations:
             found.append(Move(volume, ENGINE, target))
     return found
 
@@ -71,7 +71,7 @@ def pending(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Move, ...]:
     """Return the pending moves of all machines but the ``silent`` (unreachable) ones."""
     machines = (one for one in cluster.topology.machines if one.name not in silent)
     found = engine.each(
-        machines, lambda m: moves(cluster, m, disk_volumes.store(cluster, m).places())
+        machines, lambda m: moves(cluster, m, disk_volumes.store(cluster, m).locations())
     )
     return tuple(move for own in found.values() for move in own)
 
@@ -91,11 +91,13 @@ def absent(cluster: Cluster) -> dict[str, str]:
 def missing(cluster: Cluster, store: Store) -> dict[str, str]:
     """Return a machine's volumes whose folder is missing from their disk."""
     own = movable(cluster, store.machine)
-    places = {volume: place for volume, place in store.places().items() if place and volume in own}
-    if not (places and keeper.image(store.cluster, store.machine)):
+    locations = {
+        volume: place for volume, place in store.locations().items() if place and volume in own
+    }
+    if not (locations and keeper.pod_image(store.cluster, store.machine)):
         return {}
     survey = cache(store.survey)
-    return {v: place for v, place in places.items() if v not in survey(place).folders}
+    return {v: place for v, place in locations.items() if v not in survey(place).folders}
 
 
 def check(cluster: Cluster) -> None:
@@ -106,12 +108,12 @@ def check(cluster: Cluster) -> None:
     problems: list[str] = []
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
-        places = store.places()
-        moving = moves(cluster, machine, places)
-        new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - places.keys()
+        locations = store.locations()
+        moving = moves(cluster, machine, locations)
+        new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - locations.keys()
         # During an unfinished move the disks cannot be judged: `up` finishes it, then checks again.
-        halfway = any(volume.startswith(SWITCH) for volume in places)
-        if (moving or new) and not halfway and keeper.image(cluster.name, machine):
+        halfway = any(volume.startswith(SWITCH) for volume in locations)
+        if (moving or new) and not halfway and keeper.pod_image(cluster.name, machine):
             own = [*_obstacles(cluster, store, sorted(new), moving)]
             problems += own or _space_shortages(cluster, store, moving)
     _refuse(problems)
@@ -140,7 +142,7 @@ def _obstacles(
             yield f"{move.volume} est sur {move.source}, qui n'est pas monté : {advice}."
 
 
-def unfit(cluster: Cluster, volume: str, path: str, seen: Survey, *, own: bool = False) -> str:
+def unfit(cluster: Cluster, volume: str, path: str, seen: DiskSurvey, *, own: bool = False) -> str:
     """Return why a path cannot receive a volume, or ""; with ``own``, it may already hold it."""
     node = cluster.topology.inventory.node(node_of(volume))
     if not seen.mounted:
@@ -206,9 +208,9 @@ def refuse_unfinished(cluster: Cluster, containers: Collection[str], *, wal: boo
     """Raise CitadelleError if a disk move would leave new containers with incomplete data."""
     nodes = {node for name in containers if kind_of(node := name.partition("-")[0]) in DISKS}
     for machine in {*map(cluster.topology.machine, nodes)}:
-        places = disk_volumes.store(cluster, machine).places()
-        _refuse_switch(volume for volume in places if node_of(volume) in nodes)
-        for move in moves(cluster, machine, places):
+        locations = disk_volumes.store(cluster, machine).locations()
+        _refuse_switch(volume for volume in locations if node_of(volume) in nodes)
+        for move in moves(cluster, machine, locations):
             if wal and move.node in containers and leaves_wal(move):
                 raise CitadelleError(
                     f"Le WAL de {move.node} est encore sur {move.source} : « invoke up » le ramène."

@@ -18,13 +18,13 @@ def today() -> date:
     return datetime.now(UTC).date()
 
 
-def confirm(home: Home, images: Iterable[str]) -> None:
+def confirm_up_to_date(home: Home, images: Iterable[str]) -> None:
     """Record that Debian has no newer packages today for these image IDs."""
     found = {"date": str(today()), "images": sorted(images)}
     files.replace(home.debian, json.dumps(found, indent=1).encode())
 
 
-def remember(home: Home, images: Iterable[str]) -> None:
+def cache_dates(home: Home, images: Iterable[str]) -> None:
     """Cache the date of each image's packages; an image ID always names the same layers."""
     days = {image: str(day) for image, day in _package_dates(home, images).items() if day}
     files.replace(home.image_days, json.dumps(days, indent=1, sort_keys=True).encode())

@@ -42,7 +42,7 @@ CONTEXT = SITE / "build" / "images"
 BUILD_SECONDS = 1800
 # An interrupted build resumes with the packages that it began with, unless they are older than
 # this.
-RESUMED = timedelta(hours=3)
+RESUME_WITHIN = timedelta(hours=3)
 # The stages that make Patroni's wheels, and that install them.
 WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
 # Builds run in parallel, because they wait for the mirror and the disk as much as they compute.
@@ -72,7 +72,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
         with steps.step("Liste des paquets de chaque image"):
             made_of = {stage: images.name(cluster.topology, stage) for stage in images.STAGES}
             packages.record(listing, made_of)
-    for warning in tested.warnings(packages.recorded(listing)):
+    for warning in tested.untested_warnings(packages.recorded(listing)):
         console.print(f"  [yellow]![/] {plain(warning)}")
 
 
@@ -83,16 +83,16 @@ def send(cluster: Cluster, steps: Steps) -> None:
     shipping.ship(machines, _parent(CONTEXT), steps)
 
 
-def take_running(cluster: Cluster, steps: Steps) -> None:
+def fetch_running(cluster: Cluster, steps: Steps) -> None:
     """Fetch the running images that are missing here: a rebuild would replace every container."""
-    found, known = containers.look(cluster)[0], images.known()
+    found, known = containers.observe(cluster)[0], images.known()
     lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
     if lacking:
         machine = cluster.topology.container(next(iter(lacking.values()))).machine
-        take(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
+        fetch(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
 
 
-def take(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:
+def fetch(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:
     """Fetch from a machine the images with these tags, which another workstation built."""
     own = [one for one in owned(cluster, "image", [machine]) if images.tag_of(one) in tags]
     if not own:
@@ -105,10 +105,10 @@ def take(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps
             f"Images de {machine.name} et de {', '.join(other)} : même nom, autre contenu. "
             "Quelqu'un en a changé : cherchez qui, avant tout « invoke up »."
         )
-    shipping.take(own, machine, _parent(CONTEXT), steps)
+    shipping.fetch(own, machine, _parent(CONTEXT), steps)
 
 
-def apart(settings: Settings, folder: Path) -> str:
+def build_standalone(settings: Settings, folder: Path) -> str:
     """Build a folder's image, which no cluster runs, if needed; its tag is its sources' digest.
 
     Raises:
@@ -134,7 +134,7 @@ def _new_edition(topology: Topology) -> str:
     """Return the edition of a recently interrupted build, or else a new edition."""
     now = datetime.now(UTC)
     begun = max(images.editions(images.known(), images.name(topology, "pod", "")), default="")
-    recent = begun > f"{now - RESUMED:%Y%m%d-%H%M}"
+    recent = begun > f"{now - RESUME_WITHIN:%Y%m%d-%H%M}"
     return begun if recent and images.missing(topology, begun) else f"{now:%Y%m%d-%H%M}"
 
 
@@ -225,15 +225,16 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
 
     This is redone when a later bundle replaces an image, whose name changes only with docker/.
     """
-    verified = bundled.verified()
+    verified = bundled.verified_ids()
     present = images.known() if verified else set()
     brought = {
-        stage: images.shipped(stage, own=images.suffix(cluster.settings)) for stage in images.STAGES
+        stage: images.bundle_name(stage, own=images.suffix(cluster.settings))
+        for stage in images.STAGES
     }
     for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
-        origin = bundled.require_same(brought[stage], verified)
+        origin = bundled.require_verified(brought[stage], verified)
         mine = images.name(cluster.topology, stage)
-        if mine not in present or origin != bundled.origin(mine):
+        if mine not in present or origin != bundled.bundle_origin(mine):
             with steps.step(f"Image {stage}, du bundle"):
                 engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
 

@@ -106,7 +106,7 @@ def name(topology: Topology, stage: str, edition: str | None = None) -> str:
     return f"{topology.settings.cluster_name}/{stage}:{tag(topology, edition, stage)}"
 
 
-def shipped(stage: str, edition: str | None = None, own: str = "") -> str:
+def bundle_name(stage: str, edition: str | None = None, own: str = "") -> str:
     """Return the name that an image has in an air-gap bundle.
 
     It ignores the base image, which the offline site cannot choose. ``own`` is the tag's `suffix`.
@@ -152,7 +152,7 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
     present = present or known(_own(topology))
     own = editions(present, name(topology, "pod", ""))
     own = {one for one in own if not missing(topology, one, present)}
-    brought = editions(bundled.verified(), shipped("pod", ""))
+    brought = editions(bundled.verified_ids(), bundle_name("pod", ""))
     latest = max({current_edition(), *own, *brought})
     return max(brought) if brought and latest not in own else latest
 
@@ -167,6 +167,6 @@ def ready(topology: Topology) -> dict[str, str]:
     edition, present = latest_edition(topology), known()
     own = {stage: name(topology, stage, edition) for stage in STAGES}
     asked = suffix(topology.settings)
-    brought = {stage: shipped(stage, edition, asked) for stage in STAGES}
-    found = (own, brought if bundled.verified().keys() >= set(brought.values()) else {})
+    brought = {stage: bundle_name(stage, edition, asked) for stage in STAGES}
+    found = (own, brought if bundled.verified_ids().keys() >= set(brought.values()) else {})
     return next((one for one in found if one and present.issuperset(one.values())), {})

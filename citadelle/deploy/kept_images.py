@@ -12,14 +12,14 @@ from citadelle.deploy import bundled, images
 from citadelle.model.cluster import Cluster
 
 
-def remember(cluster: Cluster, place: Path) -> None:
+def record_export(cluster: Cluster, place: Path) -> None:
     """Record that an export or a bundle contains the cluster's images."""
     image = images.name(cluster.topology, "pg")
     exported = _exports(cluster) | dict.fromkeys((image, engine.images.get(image).id), str(place))
     files.replace(cluster.home.kept_images, json.dumps(exported, indent=1).encode())
 
 
-def warnings(cluster: Cluster) -> Iterator[str]:
+def export_warnings(cluster: Cluster) -> Iterator[str]:
     """Yield a French warning if the images were never exported: Debian drops old packages."""
     if not _is_exported(images.name(cluster.topology, "pg"), _exports(cluster)):
         yield (
@@ -29,10 +29,10 @@ def warnings(cluster: Cluster) -> Iterator[str]:
 
 
 def _is_exported(image: str, exported: Container[str]) -> bool:
-    if image not in images.known() or not bundled.origin(image):
+    if image not in images.known() or not bundled.bundle_origin(image):
         return image in exported
     # Compare by ID, because the image of an earlier bundle may have had the same name.
-    return not bundled.extended(image) or engine.images.get(image).id in exported
+    return not bundled.is_extended(image) or engine.images.get(image).id in exported
 
 
 def _exports(cluster: Cluster) -> dict[str, str]:

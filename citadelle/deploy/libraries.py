@@ -53,6 +53,6 @@ def keep_timescaledb(image: str, others: Iterable[str]) -> list[str]:
                 file.chmod(0o644)
                 lines.append(f"COPY {number} {path}")
             Path(scratch, "Dockerfile").write_text("\n".join(lines), encoding="utf-8")
-            labels = {bundled.EXTENDED: bundled.origin(image) or ""}
+            labels = {bundled.EXTENDED_LABEL: bundled.bundle_origin(image) or ""}
             engine.images.build(Path(scratch), image, labels=labels)
     return [PurePosixPath(path).name for path in sources]

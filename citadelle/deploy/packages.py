@@ -60,7 +60,7 @@ class Package:
 
 
 @dataclass(frozen=True, order=True)
-class Newer:
+class Update:
     """An available update; ``security`` says whether it is a security fix, or None if unknown."""
 
     name: str
@@ -105,7 +105,7 @@ def _package(kind: str, name: str, *about: str) -> Package:
     return Package(kind, name, *about)
 
 
-def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
+def find_updates(judge: str, held: Iterable[Package]) -> set[Update]:
     """Ask Debian for updates to packages, using the apt sources of the image ``judge``.
 
     Raises:
@@ -120,7 +120,7 @@ def newer(judge: str, held: Iterable[Package]) -> set[Newer]:
             f"Internet, installez un bundle plus récent (docs/airgap.md).\n{error}"
         ) from None
     return {
-        Newer(name, old, new, f" {new} {_SECURITY}\n" in versions)
+        Update(name, old, new, f" {new} {_SECURITY}\n" in versions)
         for name, old, new, versions in _POLICY.findall(output)
         if new != old
     }

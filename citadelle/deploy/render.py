@@ -132,7 +132,7 @@ def template(name: str, **values: object) -> str:
 @cache  # `up` compares, counts and delivers the same texts
 def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapping[str, str]:
     """Return the container's rendered files, by name below ``/etc/citadelle``."""
-    values = context.given(topology, container)
+    values = context.variables(topology, container)
     if container.role is Role.PG:
         values["dcs"] = dynamic_configuration(topology)
     if container.role is Role.HAPROXY:

@@ -41,7 +41,7 @@ GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"  # RFC 1952, 2.3.1; RFC 8878, 3.1.
 SHARED = (0, 2, 3)
 ESCAPE = re.compile(r"%[0-9A-F]{2}")
 # The name of a control value that is added to every search: a search that misses it has failed.
-WITNESS = "témoin"
+CONTROL = "témoin"
 
 
 @dataclass(frozen=True, order=True)
@@ -78,7 +78,7 @@ def forms(secret: bytes) -> frozenset[bytes]:
     encoded = {quote(secret, safe=""), quote_plus(secret, safe="")}
     encoded |= {ESCAPE.sub(lambda found: found[0].lower(), text) for text in encoded}
     with suppress(UnicodeDecodeError):  # a canary may be any bytes
-        encoded |= {*passwords.written(secret.decode())}
+        encoded |= {*passwords.escaped_forms(secret.decode())}
     return frozenset({secret, *base64_forms(secret), *(text.encode() for text in encoded)})
 
 
@@ -118,17 +118,17 @@ def search(haystacks: Iterable[Haystack], patterns: Mapping[bytes, str]) -> Resu
         CitadelleError: when grep fails or misses the control value, or a location is unreadable.
     """
     witness = secrets.token_hex(32).encode()
-    names = {**patterns, witness: WITNESS}
-    places = chain([(WITNESS, [witness])], haystacks)
+    names = {**patterns, witness: CONTROL}
+    places = chain([(CONTROL, [witness])], haystacks)
     records, starts, end = _grep(names, places)
     offsets = [offset for offset, _ in starts]
     hits = set()
     for record in filter(None, records.split(b"\0")):
         offset, _, text = record.partition(b":")
         hits.add(Hit(names[text], starts[bisect_right(offsets, int(offset)) - 1][1]))
-    if Hit(WITNESS, WITNESS) not in hits:
+    if Hit(CONTROL, CONTROL) not in hits:
         raise CitadelleError("La recherche de secrets n'a pas trouvé son propre témoin.")
-    found = tuple(sorted(hit for hit in hits if hit.name != WITNESS))
+    found = tuple(sorted(hit for hit in hits if hit.name != CONTROL))
     # The size excludes the control value and the zero byte after each location.
     return Result(found, len(starts) - 1, end - len(starts) - len(witness))
 
@@ -190,7 +190,7 @@ def _feed(pipe: IO[bytes], haystacks: Iterable[Haystack]) -> tuple[list[tuple[in
     return starts, position
 
 
-def plain(file: IO[bytes]) -> Iterator[bytes]:
+def decompress(file: IO[bytes]) -> Iterator[bytes]:
     """Yield a file's bytes, decompressed if it is gzip.
 
     Raises:
@@ -215,4 +215,4 @@ def archive(stream: IO[bytes]) -> Iterator[Haystack]:
         for member in content:
             file = content.extractfile(member) if member.isfile() else None
             if file is not None:
-                yield f"image, {member.name}", plain(file)
+                yield f"image, {member.name}", decompress(file)

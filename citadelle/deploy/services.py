@@ -10,7 +10,7 @@ from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 
 
-def write(cluster: Cluster) -> Path:
+def write_pg_service(cluster: Cluster) -> Path:
     """Write libpq's service file, for ``psql service=citadelle``; it contains no password."""
     authority = pki.clients_file(cluster.home)
     path = cluster.home.pki / "server" / "pg_service.conf"

@@ -43,7 +43,7 @@ def ship(images: Mapping[Machine, Collection[str]], folder: Path, steps: Steps) 
         _ship(sorted(missing_there), where, folder, steps)
 
 
-def take(names: Collection[str], machine: Machine, folder: Path, steps: Steps) -> None:
+def fetch(names: Collection[str], machine: Machine, folder: Path, steps: Steps) -> None:
     """Fetch images from a machine into the local engine."""
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         archive = Path(scratch) / "images.tar"

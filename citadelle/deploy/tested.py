@@ -10,28 +10,30 @@ from citadelle.deploy.packages import Package
 
 # These packages follow Debian testing, so they change even when Citadelle does not. Each has its
 # usual name, its oldest accepted version and the last series that was tested.
-RANGES = {
+TESTED_RANGES = {
     "etcd-server": ("etcd", images.ETCD_MINIMUM, "3.5"),
     "pgbouncer": ("PgBouncer", images.PGBOUNCER_MINIMUM, "1.26"),
     "pgbackrest": ("pgBackRest", images.PGBACKREST_MINIMUM, "2.60"),
 }
-ADVICE = (
+UNTESTED_ADVICE = (
     "Prenez une version de Citadelle qui l'a testé (« git pull », pip ou bundle), ou éprouvez-le "
     "hors production, dans un clone : « ./bootstrap nox -s verify -- --complet »."
 )
 
 
-def warnings(held: Iterable[Package]) -> list[str]:
+def untested_warnings(held: Iterable[Package]) -> list[str]:
     """Return a French warning, with advice, for each version outside its tested range."""
     found = []
-    for package, version in sorted({(one.name, one.version) for one in held if one.name in RANGES}):
-        name, oldest, last = RANGES[package]
+    for package, version in sorted(
+        {(one.name, one.version) for one in held if one.name in TESTED_RANGES}
+    ):
+        name, oldest, last = TESTED_RANGES[package]
         if _upstream_version(version) < _upstream_version(oldest) or _upstream_version(version)[
             :2
         ] > _upstream_version(last):
             found.append(
                 f"{name} {version}, venu de Debian testing, est hors de la plage testée "
-                f"({oldest} à {last}.x). {ADVICE}"
+                f"({oldest} à {last}.x). {UNTESTED_ADVICE}"
             )
     return found
 

@@ -10,7 +10,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import OPERATOR, TOOLS
 
 
-def command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
+def tools_command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
     """Return a command line that runs a program in a temporary tools container."""
     compose.ensure(cluster)
     found = _with_reachable_tools(cluster)
@@ -25,15 +25,15 @@ def _with_reachable_tools(cluster: Cluster) -> Cluster:
     Raises:
         CitadelleError: when there is no such machine.
     """
-    silent = containers.silent(cluster, cluster.pg)
+    silent = containers.unreachable(cluster, cluster.pg)
     if cluster.pg[0] not in silent:
         return cluster
     if not (left := [node for node in cluster.pg if node not in silent]):
         raise CitadelleError("Aucune machine de PostgreSQL ne répond : voir « invoke status ».")
-    return beside(cluster, left[0])
+    return with_tools_beside(cluster, left[0])
 
 
-def beside(cluster: Cluster, node: str) -> Cluster:
+def with_tools_beside(cluster: Cluster, node: str) -> Cluster:
     """Deliver the tools' files to a node's machine; return the cluster with its tools there."""
     if cluster.topology.machine(node) == cluster.topology.machine(TOOLS):
         return cluster

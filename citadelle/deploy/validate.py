@@ -16,7 +16,7 @@ from citadelle.clients.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import tuning
-from citadelle.model.topology.roles import Container, Role, reader
+from citadelle.model.topology.roles import Container, Role, files_uid
 
 PLACE = "/etc/citadelle"
 # Each validator keeps a processor of this machine busy for a second or two.
@@ -101,7 +101,7 @@ def _huge_pages(cluster: Cluster) -> None:
 
 def _run_trial(cluster: Cluster, image: str, script: str) -> str:
     """Run a script in a temporary PostgreSQL container, passing it the cluster's settings."""
-    s, uid = cluster.settings, reader(Role.PG)
+    s, uid = cluster.settings, files_uid(Role.PG)
     [node] = _of(cluster, cluster.pg[:1], Role.PG)
     text = render.files(cluster.topology, node, "")["postgresql.base.conf"]
     shared = tuning.shared(s) | {"max_connections": s.pg_max_connections}
@@ -128,7 +128,7 @@ def _check(cluster: Cluster, container: Container) -> None:
     network = f"container:{pause}" if container.role is Role.PG else "none"
     program = VALIDATORS[container.role]
     # The account that compose.yaml gives the container: it must be able to read the files.
-    uid = reader(container.role)
+    uid = files_uid(container.role)
     mounts = (Tmpfs("/run/haproxy"), Tmpfs(PLACE, uid))
     # The archive's directories are read-only, and UID 0 without capabilities cannot write in them,
     # so they are created first and tar leaves their modes alone.

@@ -21,7 +21,7 @@ from citadelle.clients import engine, pgbackrest
 from citadelle.clients.confined import labels
 from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.load_plan import LoadPlan
-from citadelle.lab.load.primary import Primary
+from citadelle.lab.load.primary import LedgerTable
 from citadelle.lab.load.run import running
 from citadelle.lab.report import writer
 from citadelle.machines.data_volumes import PGDATA
@@ -76,7 +76,7 @@ def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) ->
     """
     backups.require(cluster.topology)
     bound = cluster.settings.backup_archive_seconds
-    with apart(cluster) as copy:
+    with isolated_copy(cluster) as copy:
         written = _write(cluster, steps, writing_seconds or 1.5 * bound)
         drill = Drill(written.moment, len(written.entries))
         try:
@@ -84,13 +84,13 @@ def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) ->
         except CitadelleError as error:
             drill.problems.append(str(error))
     drill.durations = steps.durations
-    pgbackrest.drilled(cluster.topology, drill.moment, drill.serving_seconds, drill.problems)
+    pgbackrest.record_drill(cluster.topology, drill.moment, drill.serving_seconds, drill.problems)
     _erase(cluster, written)
     return drill
 
 
 @contextlib.contextmanager
-def apart(cluster: Cluster) -> Iterator[Copy]:
+def isolated_copy(cluster: Cluster) -> Iterator[Copy]:
     """Yield an empty container and volume without network for a restore; remove them afterwards."""
     topology = cluster.topology
     name = f"{topology.backup[0]}-trial"
@@ -110,7 +110,7 @@ def apart(cluster: Cluster) -> Iterator[Copy]:
 
 def _erase(cluster: Cluster, written: Written) -> None:
     """Delete the run's rows; if the primary is unreachable, they stay for a week."""
-    primary = Primary(cluster)
+    primary = LedgerTable(cluster)
     with contextlib.suppress(CitadelleError), contextlib.closing(primary):
         primary.erase(written.run, written.sent)
 
@@ -180,7 +180,7 @@ def _late(loss: float, bound: int) -> Iterator[str]:
         yield f"{decimal(loss)} s d'écritures perdues ; BACKUP_ARCHIVE_SECONDS en promet {bound}"
 
 
-def write(cluster: Cluster, drill: Drill) -> None:
+def write_report(cluster: Cluster, drill: Drill) -> None:
     """Write reports/restauration.html, and its JSON."""
     good = f"Tout est revenu, sauf les {decimal(drill.loss_seconds)} dernières secondes."
     verdict = "Cette sauvegarde ne rend pas tout." if drill.problems else good

@@ -86,7 +86,7 @@ def prepare(
         file.unlink(missing_ok=True)
     env.create(place, overrides(purpose) | variables)
     (place.path / RUN_FILE).write_text(os.environ.get(RUN_VARIABLE, ""))
-    env.place(place, places or {})
+    env.create_inventory(place, places or {})
     cluster = Cluster.load(place)
     pki.ensure(cluster)
     return cluster

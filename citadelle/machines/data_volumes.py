@@ -14,7 +14,9 @@ from citadelle.model.topology.roles import UID, Role
 DATA = "/var/lib/citadelle"
 PGDATA = f"{DATA}/pgdata"
 # This creates an empty data directory, which a replica then fills by cloning the primary.
-OWN = f"mkdir -p {PGDATA}; chown {UID[Role.PG]}:{UID[Role.PG]} {PGDATA}; chmod 750 {PGDATA}"
+CREATE_PGDATA = (
+    f"mkdir -p {PGDATA}; chown {UID[Role.PG]}:{UID[Role.PG]} {PGDATA}; chmod 750 {PGDATA}"
+)
 # This prints nothing for a replica that has not been cloned yet.
 VERSION = f"if [ -e {PGDATA}/PG_VERSION ]; then cat {PGDATA}/PG_VERSION; fi"
 FREE = f"df --output=avail --block-size=1 {DATA} | tail -n 1"
@@ -29,7 +31,7 @@ def run(image: str, volume: str, script: str) -> str:
     )
 
 
-def within(cluster: Cluster, node: str, script: str) -> str:
+def run_on_node(cluster: Cluster, node: str, script: str) -> str:
     """Run a shell script on the data volume of a node."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
     return run(image, f"{cluster.name}_data-{node}", script)
@@ -42,7 +44,9 @@ def ensure_unarchived(cluster: Cluster, *nodes: str) -> None:
         try:
             engine.execute(cluster.topology.container(node), "test", "-w", folder)
         except CitadelleError:
-            within(cluster, node, f"mkdir -p -m 700 {folder}; chown -h {owner}:{owner} {folder}")
+            run_on_node(
+                cluster, node, f"mkdir -p -m 700 {folder}; chown -h {owner}:{owner} {folder}"
+            )
 
 
 def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:
@@ -56,8 +60,8 @@ def refuse_full(image: str, volume: str, needed: int, advice: str) -> None:
 
 def refuse_other_major(cluster: Cluster) -> None:
     """Raise CitadelleError if the data's major version differs from the one in .env."""
-    for node in preflight.with_data(cluster) & {*cluster.pg}:
-        found = within(cluster, node, VERSION).strip()
+    for node in preflight.nodes_with_data(cluster) & {*cluster.pg}:
+        found = run_on_node(cluster, node, VERSION).strip()
         if found and found != cluster.settings.pg_major:
             raise CitadelleError(
                 f"{MAJOR} = {cluster.settings.pg_major} : les données de {node} sont de PostgreSQL "

@@ -26,7 +26,11 @@ def check(cluster: Cluster) -> None:
     applied = compose.read_env(cluster.home.compose_env).get(compose.NAMES, "").split(",")
     wanted: dict[Machine, set[str]] = {}
     for container, servers in dns_names.resolving(cluster.topology).items():
-        new = {one.name for one in servers if compose.asked(cluster.settings, one) not in applied}
+        new = {
+            one.name
+            for one in servers
+            if compose.recorded_dns_name(cluster.settings, one) not in applied
+        }
         if new:
             wanted.setdefault(cluster.topology.machine(container.node), set()).update(new)
     problems = [one for machine, new in wanted.items() for one in _problems(cluster, machine, new)]

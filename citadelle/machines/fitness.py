@@ -19,10 +19,10 @@ from citadelle.base.progress import Steps, plain, table
 from citadelle.clients import engine
 from citadelle.clients.ssh import UnreachableError
 from citadelle.machines import hardening, preflight, reach, survey
-from citadelle.machines.reach import Closed
+from citadelle.machines.reach import BlockedFlow
 from citadelle.machines.survey import Survey
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.firewall import Entrance, entrances
+from citadelle.model.network.firewall import OpenPort, open_ports
 from citadelle.model.topology.machine import Machine
 
 
@@ -41,7 +41,7 @@ class Fitness:
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     """Check every machine, then the network paths between those that answer."""
-    listeners = entrances(cluster.topology)
+    listeners = open_ports(cluster.topology)
     with steps.step("Chaque machine : SSH, moteur, horloge, place, ports"):
         found = engine.each(
             cluster.topology.machines, lambda one: _check_machine(cluster, one, listeners)
@@ -49,7 +49,7 @@ def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
         closed = _test_flows(found, listeners)
         answering = [machine for machine, one in found.items() if one.seen]
-        lost = engine.each(answering, lambda one: reach.oversized(one, answering))
+        lost = engine.each(answering, lambda one: reach.check_mtu(one, answering))
     for machine, (problems, tried) in lost.items():
         found[machine].problems += problems
         found[machine].mtu_tried = tried
@@ -63,13 +63,13 @@ def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     return found
 
 
-def _test_flows(found: dict[Machine, Fitness], listeners: Iterable[Entrance]) -> list[Closed]:
+def _test_flows(found: dict[Machine, Fitness], listeners: Iterable[OpenPort]) -> list[BlockedFlow]:
     """Return the blocked flows from machines that answer to machines whose engine works."""
     free = {
         machine: one.free
         for machine, one in found.items()
         if (seen := one.seen) and seen.engine
-        if not [*survey.blocking(seen), *hardening.broken(seen.facts)]
+        if not [*survey.blocking(seen), *hardening.network_problems(seen.facts)]
     }
     flows = [
         replace(
@@ -78,12 +78,12 @@ def _test_flows(found: dict[Machine, Fitness], listeners: Iterable[Entrance]) ->
         for listener in listeners
         if listener.machine in free and listener.port not in found[listener.machine].taken
     ]
-    return reach.closed([flow for flow in flows if flow.sources], free)
+    return reach.blocked_flows([flow for flow in flows if flow.sources], free)
 
 
-def _check_machine(cluster: Cluster, machine: Machine, listeners: list[Entrance]) -> Fitness:
+def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]) -> Fitness:
     try:
-        seen = survey.look(machine)
+        seen = survey.inspect(machine)
     except UnreachableError as error:
         return Fitness([str(error).removeprefix(f"{machine.name} : ")])
     fitness = Fitness(list(survey.problems(seen)), seen)
@@ -92,13 +92,13 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[Entrance]
         if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
             return fitness  # the cluster is already deployed there
     wanted = {listener.port for listener in listeners if listener.machine == machine}
-    fitness.problems += survey.room(seen, wanted)
+    fitness.problems += survey.capacity_problems(seen, wanted)
     if machine.address in seen.facts.get("address", []):
         fitness.free, fitness.taken = wanted - seen.ports, wanted & seen.ports
     return fitness
 
 
-def show(found: dict[Machine, Fitness]) -> Table:
+def as_table(found: dict[Machine, Fitness]) -> Table:
     """Return a table with one line for each problem."""
     grid = table("Machines", "Machine", "État")
     for machine, fitness in found.items():

@@ -14,7 +14,7 @@ MODULES = (
 )
 # This runs after FACTS_SCRIPT, which sets $service. It follows sysctl.d(5): files are sorted by
 # name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
-LOOK = rf"""
+HARDENING_SCRIPT = rf"""
 folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
 {{ ls $folders 2>/dev/null | grep '\.conf$' | sort -u | while read -r name; do
     for folder in $folders; do [ ! -e "$folder/$name" ] || {{ echo "$folder/$name"; break; }}; done
@@ -38,7 +38,7 @@ done; fi
 """
 
 
-def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
+def hardening_blockers(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
     """Yield, in French, the hardening settings that would keep any pod from working."""
     if remaps:
         yield (
@@ -59,7 +59,7 @@ def blocking(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
         )
 
 
-def broken(facts: Facts) -> Iterator[str]:
+def network_problems(facts: Facts) -> Iterator[str]:
     """Yield, in French, why a running engine's pods are now cut off from the other machines."""
     if "0" in facts.get("forwards", ()):
         yield "net.ipv4.ip_forward = 0 : « sudo sysctl net.ipv4.ip_forward=1 »"
@@ -72,7 +72,7 @@ def broken(facts: Facts) -> Iterator[str]:
         )
 
 
-def latent(facts: Facts) -> Iterator[str]:
+def latent_problems(facts: Facts) -> Iterator[str]:
     """Yield, in French, what works now but would break after a reboot or a hardening job."""
     for line in facts.get("sysctl", ())[-1:]:
         if line.rpartition("=")[2].strip() == "0":

@@ -9,17 +9,17 @@ from collections.abc import Iterable, Sequence
 from rich.table import Table
 
 from citadelle.base.progress import table
-from citadelle.model.network.firewall import Entrance
+from citadelle.model.network.firewall import OpenPort
 
 ANYBODY = "applications"
 COLUMNS = ("Machine", "Adresse", "Port TCP", "Depuis", "Pour", "Chiffrement")
 
 
-def _port(listener: Entrance) -> str:
+def _port(listener: OpenPort) -> str:
     return f"VRRP (IP {listener.port})" if listener.vrrp else str(listener.port)
 
 
-def grid(listeners: Iterable[Entrance]) -> Table:
+def as_table(listeners: Iterable[OpenPort]) -> Table:
     """Return the table that an operator reads."""
     columns = ("Machine", "Port TCP", "Depuis", "Pour", "Chiffrement")
     found = table("Ce qui entre, et d'où", *columns, numbers=("Port TCP",))
@@ -29,7 +29,7 @@ def grid(listeners: Iterable[Entrance]) -> Table:
     return found
 
 
-def sheet(listeners: Iterable[Entrance]) -> str:
+def as_csv(listeners: Iterable[OpenPort]) -> str:
     """Return CSV with one row for each port and source, like firewall rules.
 
     The delimiter is a semicolon, which a spreadsheet expects in a French locale.
@@ -44,7 +44,7 @@ def sheet(listeners: Iterable[Entrance]) -> str:
     return text.getvalue()
 
 
-def nftables(listeners: Sequence[Entrance]) -> str:
+def nftables(listeners: Sequence[OpenPort]) -> str:
     """Return one machine's rules for ``nft -f``. Loading them again replaces them.
 
     They run at priority -300 (raw), before Docker's DNAT, because the chains in which hosts usually
@@ -74,7 +74,7 @@ def nftables(listeners: Sequence[Entrance]) -> str:
     )
 
 
-def firewalld(listeners: Sequence[Entrance]) -> str:
+def firewalld(listeners: Sequence[OpenPort]) -> str:
     """Return one machine's rules as firewalld direct rules, since zones miss published ports."""
     start = "firewall-cmd --permanent --direct --add-rule ipv4 raw PREROUTING"
     lines = [f"# {listeners[0].machine.name}"]

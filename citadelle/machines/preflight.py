@@ -40,7 +40,7 @@ def check(cluster: Cluster) -> None:
         *(one for machine in machines for one in foreign_objects(cluster, machine)),
         *_frozen(cluster),
         *(one for machine in machines for one in _unfit(cluster, machine)),
-        *vip.refused(cluster),
+        *vip.refusals(cluster),
         *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
         # With several machines, `invoke machines.check` checks the ports, memory and disk space.
         *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),
@@ -49,12 +49,12 @@ def check(cluster: Cluster) -> None:
         raise CitadelleError("\n".join(problems))
 
 
-def refuse_strays(cluster: Cluster) -> None:
+def refuse_undeclared_nodes(cluster: Cluster) -> None:
     """Raise CitadelleError if a node has containers or data but is missing from machines.yml.
 
     Compose would remove them whatever depends on them, and etcd would still count a lost member.
     """
-    if found := strays(cluster):
+    if found := undeclared_nodes(cluster):
         raise CitadelleError(
             f"{', '.join(found)} : conteneurs ou données présents, et plus de ligne dans "
             "machines.yml. Remettez-la et démarrez ; pour retirer le nœud d'un cluster en marche : "
@@ -62,16 +62,16 @@ def refuse_strays(cluster: Cluster) -> None:
         )
 
 
-def strays(cluster: Cluster) -> list[str]:
+def undeclared_nodes(cluster: Cluster) -> list[str]:
     """Return the nodes that have containers or data but are missing from machines.yml."""
     machines = cluster.topology.machines
     containers = engine.names("container", machines=machines, cluster=cluster.name)
     names = map(cluster.topology.short, containers)
-    found = {name.partition("-")[0] for name in names} | with_data(cluster)
+    found = {name.partition("-")[0] for name in names} | nodes_with_data(cluster)
     return sorted(n for n in found - {*cluster.topology.nodes} if NODE.fullmatch(n))
 
 
-def with_data(cluster: Cluster) -> set[str]:
+def nodes_with_data(cluster: Cluster) -> set[str]:
     """Return the nodes that have a data volume."""
     start = f"{cluster.name}_data-"
     names = engine.names("volume", machines=cluster.topology.machines, cluster=cluster.name)
@@ -83,7 +83,7 @@ def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
 
     `join.add` adds members one at a time to a healthy quorum. ``reason`` says why it cannot.
     """
-    known = with_data(cluster)
+    known = nodes_with_data(cluster)
     new = [node for node in cluster.etcd if node not in known]
     if new and any(_has_run(cluster, node) for node in cluster.etcd if node in known):
         raise CitadelleError(
@@ -105,7 +105,7 @@ def _has_run(cluster: Cluster, member: str) -> bool:
 def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
     """Refuse a machine on which pods would not work, unless it has some already."""
     if not owned(cluster, "container", [machine]):
-        seen = survey.look(machine)
+        seen = survey.inspect(machine)
         yield from (f"{machine.name} : {one}." for one in survey.blocking(seen))
 
 
@@ -155,7 +155,7 @@ def _frozen(cluster: Cluster) -> Iterator[str]:
     before = compose.read_env(cluster.home.compose_env)
     if before.get("CLUSTER_NAME") != cluster.name or not owned(cluster, "volume"):
         return
-    for name, consequence in credentials.KEPT.items():
+    for name, consequence in credentials.IRREPLACEABLE.items():
         digest = credentials.digest(cluster.settings, name)
         if before.get(name, digest) != digest:
             yield (
@@ -246,4 +246,4 @@ def _busy_subnet(topology: Topology, machine: Machine) -> Iterator[str]:
 
 def _resources(home: Home) -> Iterator[str]:
     if not engine.names("container", ca=pki.fingerprint(home)):  # skip a cluster that is deployed
-        yield from survey.room(survey.look(HERE), ())
+        yield from survey.capacity_problems(survey.inspect(HERE), ())

@@ -13,10 +13,10 @@ from contextlib import ExitStack, contextmanager
 
 from citadelle.clients import engine, ssh
 from citadelle.clients.confined import Bind, Confined
-from citadelle.model.network.firewall import Entrance
+from citadelle.model.network.firewall import OpenPort
 from citadelle.model.topology.machine import LocatedName, Machine
 
-IMAGE = "citadelle-ports"
+PROBE_IMAGE = "citadelle-ports"
 # The image has only symlinks into the host's /usr, so nothing is downloaded or transferred.
 LINKS = ("bin", "lib", "lib64")
 # The container outlives all the attempts, and exits by itself if nothing removes it.
@@ -24,7 +24,7 @@ LIFE_SECONDS = 60
 # A lost packet is retransmitted after one second.
 TRY_SECONDS = 3
 # This reads "address port" lines and prints those that got no answer. /dev/tcp needs bash.
-TRY = f"""
+CONNECT_SCRIPT = f"""
 export LC_ALL=C
 while read -r address port; do
   {{ said=$(timeout {TRY_SECONDS} bash -c "exec 3<>/dev/tcp/$address/$port" 2>&1)
@@ -34,7 +34,7 @@ wait
 """
 # This prints "address size" for each address that answers a small ping but silently drops the
 # largest packet that a pod would send. An address that answers no ping is printed alone.
-MTU = r"""
+MTU_SCRIPT = r"""
 export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin
 while read -r address; do
   { card=$(ip -o route get "$address" | sed 's/.* dev \([^ ]*\).*/\1/')
@@ -46,10 +46,12 @@ done 2>/dev/null
 wait
 """
 # A blocked flow is a source machine and the listener that it cannot reach.
-Closed = tuple[Machine, Entrance]
+BlockedFlow = tuple[Machine, OpenPort]
 
 
-def closed(listeners: Sequence[Entrance], free: Mapping[Machine, set[int]]) -> list[Closed]:
+def blocked_flows(
+    listeners: Sequence[OpenPort], free: Mapping[Machine, set[int]]
+) -> list[BlockedFlow]:
     """Test all flows in parallel and return the blocked ones. ``free`` ports have no owner yet."""
     sources = dict.fromkeys(source for listener in listeners for source in listener.sources)
     used = {(listener.machine, listener.port) for listener in listeners}
@@ -61,10 +63,12 @@ def closed(listeners: Sequence[Entrance], free: Mapping[Machine, set[int]]) -> l
     return [(source, listener) for source, found in tried.items() for listener in found]
 
 
-def oversized(source: Machine, others: Iterable[Machine]) -> tuple[list[str], bool]:
+def check_mtu(source: Machine, others: Iterable[Machine]) -> tuple[list[str], bool]:
     """Return, in French, where full-size packets are lost, and whether every path was tested."""
     names = {one.address: one.name for one in others if one.address and one != source}
-    output = ssh.run(source, MTU, stdin="".join(f"{one}\n" for one in names).encode()).splitlines()
+    output = ssh.run(
+        source, MTU_SCRIPT, stdin="".join(f"{one}\n" for one in names).encode()
+    ).splitlines()
     lost = [
         f"ses paquets de {size} octets se perdent vers {names[address]} : donnez aux cartes des "
         f"deux machines la MTU du lien (« tracepath {address} »)"
@@ -74,17 +78,17 @@ def oversized(source: Machine, others: Iterable[Machine]) -> tuple[list[str], bo
     return lost, names.keys().isdisjoint(output)
 
 
-def _unreachable(source: Machine, listeners: Sequence[Entrance]) -> list[Entrance]:
+def _unreachable(source: Machine, listeners: Sequence[OpenPort]) -> list[OpenPort]:
     """Return the listeners that a machine needs and cannot reach."""
     wanted = {f"{e.machine.address} {e.port}": e for e in listeners if source in e.sources}
-    output = ssh.run(source, TRY, stdin="\n".join([*wanted, ""]).encode())
+    output = ssh.run(source, CONNECT_SCRIPT, stdin="\n".join([*wanted, ""]).encode())
     return [wanted[line] for line in output.splitlines() if line in wanted]
 
 
 @contextmanager
 def _published(machine: Machine, ports: Iterable[int]) -> Iterator[None]:
     """Publish ports on a machine from an idle container."""
-    image = LocatedName(IMAGE, machine)
+    image = LocatedName(PROBE_IMAGE, machine)
     published = [f"{machine.address}:{port}:{port}" for port in ports]
     idle = Confined(
         image, "bridge", 65534, mounts=[Bind("/usr", "/usr", read_only=True)], ports=published

@@ -19,7 +19,7 @@ MEMORY_BYTES = 1_500 * 2**20
 # This covers the images, the wheels, and three copies of an empty database with their WAL.
 DISK_BYTES = 4 * 2**30
 # This uses only standard tools, and prints one name=value line per fact, address or port.
-LOOK = rf"""
+FACTS_SCRIPT = rf"""
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
 export PATH LC_ALL
 if [ -e {tunnel.PODMAN_UNIT} ]; then
@@ -71,13 +71,13 @@ class Survey:
 def facts_of(machine: Machine) -> dict[str, list[str]]:
     """Run the fact-gathering scripts on a machine and return their values by name."""
     facts: dict[str, list[str]] = {}
-    for line in ssh.run(machine, LOOK + hardening.LOOK).splitlines():
+    for line in ssh.run(machine, FACTS_SCRIPT + hardening.HARDENING_SCRIPT).splitlines():
         name, _, value = line.partition("=")
         facts.setdefault(name, []).append(value)
     return facts
 
 
-def look(machine: Machine) -> Survey:
+def inspect(machine: Machine) -> Survey:
     """Collect a machine's facts, clock offset and engine features, or raise UnreachableError."""
     facts = facts_of(machine)
     found = Survey(machine, facts, _ahead(machine), _engine(machine))
@@ -107,7 +107,9 @@ def blocking(survey: Survey) -> Iterator[str]:
     """Yield, in French, why no pod may be deployed on a machine."""
     if survey.engine:
         yield from engine.system.refusals(survey.engine, survey.machine)
-    yield from hardening.blocking(survey.facts, remaps=bool(survey.engine and survey.engine.remaps))
+    yield from hardening.hardening_blockers(
+        survey.facts, remaps=bool(survey.engine and survey.engine.remaps)
+    )
 
 
 def problems(survey: Survey) -> Iterator[str]:
@@ -132,8 +134,8 @@ def _clock(ahead: float) -> Iterator[str]:
 def _engine_problems(survey: Survey) -> Iterator[str]:
     if survey.engine and not survey.engine.limits:
         yield "la mémoire des conteneurs n'est pas bornée : cgroup_enable=memory au noyau"
-    yield from hardening.broken(survey.facts)
-    yield from hardening.latent(survey.facts)
+    yield from hardening.network_problems(survey.facts)
+    yield from hardening.latent_problems(survey.facts)
 
 
 def _why_no_engine(facts: dict[str, list[str]]) -> str:
@@ -151,7 +153,7 @@ def _why_no_engine(facts: dict[str, list[str]]) -> str:
     return "pas de Docker : « invoke machines.prepare » l'installe"
 
 
-def room(survey: Survey, wanted: Iterable[int]) -> Iterator[str]:
+def capacity_problems(survey: Survey, wanted: Iterable[int]) -> Iterator[str]:
     """Yield, in French, what a first start lacks: memory, disk space or free ports."""
     for fact, needed, what in (
         ("memory", MEMORY_BYTES, "mémoire"),

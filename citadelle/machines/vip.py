@@ -30,7 +30,7 @@ echo "$said"
 """
 
 
-def refused(cluster: Cluster) -> Iterator[str]:
+def refusals(cluster: Cluster) -> Iterator[str]:
     """Yield, in French, why the machines cannot take the virtual address. Nothing is changed."""
     topology, wanted = cluster.topology, cluster.settings.virtual_address
     if wanted is None:
@@ -81,12 +81,12 @@ def holders(topology: Topology, states: Mapping[str, str]) -> list[str]:
     for node in topology.vip_nodes:
         if states[name := vip.container(node)] in RUNNING:
             with suppress(CitadelleError):  # it has just ended
-                if engine.execute(topology.container(name), *held(topology)).strip():
+                if engine.execute(topology.container(name), *address_command(topology)).strip():
                     found.append(topology.machine(node).name)
     return found
 
 
-def held(topology: Topology) -> tuple[str, ...]:
+def address_command(topology: Topology) -> tuple[str, ...]:
     """Return a command that prints the virtual address only on a machine that holds it."""
     return ("ip", "-o", "-4", "address", "show", "to", f"{topology.vip}/32")
 

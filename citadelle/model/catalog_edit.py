@@ -14,7 +14,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model import env
 from citadelle.model.catalog import FILE, Catalog, Database, catalog_file
-from citadelle.model.cluster import Cluster, described
+from citadelle.model.cluster import Cluster, validated_topology
 
 Entries = Mapping[str, Mapping[str, object]]
 
@@ -134,7 +134,7 @@ def _end(node: Node) -> int:
 
 def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
     settings = replace(cluster.settings, declared=declared)
-    return replace(cluster, topology=described(settings, cluster.topology.inventory))
+    return replace(cluster, topology=validated_topology(settings, cluster.topology.inventory))
 
 
 def _write(cluster: Cluster, content: str) -> None:

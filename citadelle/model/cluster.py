@@ -16,10 +16,10 @@ from citadelle.model.topology.inventory import Inventory
 from citadelle.model.validation import catalog_rules, inventory_rules
 
 
-def described(settings: Settings, inventory: Inventory) -> Topology:
+def validated_topology(settings: Settings, inventory: Inventory) -> Topology:
     """Build and validate the topology; raise CitadelleError with one contradiction per line."""
     topology = Topology(settings, inventory)
-    if problems := [*inventory_rules.refused(topology), *catalog_rules.refused(topology)]:
+    if problems := [*inventory_rules.errors(topology), *catalog_rules.errors(topology)]:
         raise CitadelleError("\n".join(problems))
     return topology
 
@@ -43,7 +43,7 @@ class Cluster:
         """Return the cluster of a home, as its files describe it now."""
         settings = env_file.load(home.env_file)
         settings = dataclasses.replace(settings, declared=catalog_file.load(home.databases))
-        return cls(described(settings, env.load_inventory(home)), home)
+        return cls(validated_topology(settings, env.load_inventory(home)), home)
 
     @property
     def settings(self) -> Settings:

@@ -16,7 +16,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
 
-PROGRAM = programs.command("tools/top.py")
+PROGRAM = programs.program_command("tools/top.py")
 # The superuser's reads are audited, which would add about thirty long lines at each refresh. They
 # are turned off as for Patroni (config/postgresql/schema.sql.j2); the connection is still logged.
 UNAUDITED = "-c pgaudit.log=ddl,role"
@@ -80,7 +80,7 @@ def sessions(topology: Topology, node: str, database: str = "") -> list[Session]
     ]
 
 
-def exactly(name: str) -> str:
+def exact_pattern(name: str) -> str:
     """Return a case-sensitive regular expression that matches only this name (manual, 9.7.3)."""
     spelled = (c if c.isascii() and c.isalnum() else f"\\U{ord(c):08x}" for c in name)
     return f"(?c)^{''.join(spelled)}$"
@@ -112,7 +112,7 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
         labels=confined.labels(cluster),
     )
     connection = ("--host=@citadelle", f"--port={s.pg_port}", f"--username={s.postgres_user}")
-    only = [f"--filter=dbname:{exactly(database)}"] if database else []
+    only = [f"--filter=dbname:{exact_pattern(database)}"] if database else []
     # Sizes would scan every file of every database at each refresh; the monitoring page has them.
     arguments = (*PROGRAM, *connection, "--dbname=postgres", "--no-db-size", *only)
     try:

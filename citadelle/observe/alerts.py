@@ -25,7 +25,7 @@ SENT_SECONDS = 60.0
 MAINTENANCE = "machines.drain"
 
 
-def trial(cluster: Cluster) -> dict[str, bool]:
+def send_test(cluster: Cluster) -> dict[str, bool]:
     """Send a test alert, and return for each channel whether its server accepted it.
 
     Raises:
@@ -34,7 +34,7 @@ def trial(cluster: Cluster) -> dict[str, bool]:
     s = cluster.settings
     addresses = {"email": s.alert_mail_address, "webhook": s.alert_webhook_address}
     channels = [channel for channel, address in addresses.items() if address]
-    require(cluster)
+    require_monitoring(cluster)
     if not channels:
         raise CitadelleError(
             "Personne ne reçoit les alertes : ALERT_MAIL_ADDRESS et ALERT_WEBHOOK_ADDRESS sont "
@@ -62,7 +62,7 @@ def trial(cluster: Cluster) -> dict[str, bool]:
 
 def silence(cluster: Cluster, alert: str, hours: int, why: str) -> None:
     """Silence an alert's notifications for some hours; the monitoring page still shows it."""
-    require(cluster)
+    require_monitoring(cluster)
     known = names(cluster)
     if alert not in known:
         raise CitadelleError(f"Alerte inconnue : {alert} (connues : {', '.join(known)}).")
@@ -93,9 +93,9 @@ def silence_machine(cluster: Cluster, machine: str, minutes: int) -> None:
         _amtool(cluster, "silence", "add", *why, matcher)
 
 
-def checks(cluster: Cluster) -> str:
+def nagios_config(cluster: Cluster) -> str:
     """Return a Nagios configuration with one service for each alert."""
-    require(cluster)
+    require_monitoring(cluster)
     point = cluster.topology.endpoint("watch", cluster.topology.watch[0])
     return render.template(
         "clients/nagios.cfg.j2", s=cluster.settings, point=point, names=names(cluster)
@@ -109,7 +109,7 @@ def names(cluster: Cluster) -> list[str]:
     return [rule["alert"] for group in rules["groups"] for rule in group["rules"]]
 
 
-def require(cluster: Cluster) -> None:
+def require_monitoring(cluster: Cluster) -> None:
     """Raise CitadelleError if the cluster has no monitoring node."""
     if not cluster.topology.watch:
         raise CitadelleError(

@@ -30,7 +30,7 @@ def wait(
         nonlocal before
         if (found := condition()) is None:
             return None
-        now = _nodes(cluster)
+        now = _copying_nodes(cluster)
         failed.update((now - before) & begun)
         begun.update(now)
         before = now
@@ -52,7 +52,7 @@ def wait(
         wait_until(unfailed, what, COPY_SECONDS, advice)
 
 
-def _nodes(cluster: Cluster) -> set[str]:
+def _copying_nodes(cluster: Cluster) -> set[str]:
     """Return the nodes that are now copying or rewinding from another node."""
     return {
         member.name

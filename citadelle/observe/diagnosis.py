@@ -83,7 +83,7 @@ def lost_sites(topology: Topology, states: Mapping[str, str]) -> dict[str, list[
     return lost if alive else {}
 
 
-def lost_site(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> str:
+def lost_site_advice(topology: Topology, name: str, leader: str | None, *, quorum: bool) -> str:
     """Return the advice for a lost site."""
     preferred, seen = name == topology.preferred_datacenter, f"le centre {name} ne répond plus"
     if leader:

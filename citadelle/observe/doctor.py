@@ -13,7 +13,7 @@ from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
 from citadelle.model.parsing.quoting import entry, identifier
 from citadelle.observe.snapshot import Status
-from citadelle.observe.vitals import Row, Vitals
+from citadelle.observe.vitals import Facts, Row
 
 GIB = 1024**3
 HOUR = 3600
@@ -61,7 +61,7 @@ class Advice:
     remedy: str = ""
 
 
-def advise(status: Status, facts: Vitals) -> list[Advice]:
+def advise(status: Status, facts: Facts) -> list[Advice]:
     """Return every piece of advice, most urgent first."""
     found = [Advice(Urgency.NOW, problem) for problem in status.summary()]
     found += [Advice(Urgency.SOON, warning) for warning in status.warnings()]
@@ -88,11 +88,11 @@ def _psql(row: Row) -> str:
     return f"par « invoke psql --base {shlex.quote(row['base'])} »"
 
 
-def _lost(facts: Vitals) -> Iterator[Advice]:
+def _lost(facts: Facts) -> Iterator[Advice]:
     return (Advice(Urgency.NOW, row["text"]) for row in facts["lost"])
 
 
-def _unexamined(facts: Vitals) -> Iterator[Advice]:
+def _unexamined(facts: Facts) -> Iterator[Advice]:
     for row in facts["unseen"]:
         yield Advice(
             Urgency.SOON,
@@ -110,7 +110,7 @@ def _unexamined(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _wraparound(facts: Vitals) -> Iterator[Advice]:
+def _wraparound(facts: Facts) -> Iterator[Advice]:
     for row in facts["identifiers"]:
         if row["age"] > OLD_XID_AGE:
             yield Advice(
@@ -122,7 +122,7 @@ def _wraparound(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _feedback(facts: Vitals) -> Iterator[Advice]:
+def _feedback(facts: Facts) -> Iterator[Advice]:
     for row in facts["feedback"]:
         if row["age"] > FEEDBACK_XID_AGE:
             yield Advice(
@@ -134,7 +134,7 @@ def _feedback(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _slots(facts: Vitals) -> Iterator[Advice]:
+def _slots(facts: Facts) -> Iterator[Advice]:
     for row in facts["slots"]:
         if row["status"] == "lost":
             yield Advice(
@@ -154,7 +154,7 @@ def _slots(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _imports(facts: Vitals) -> Iterator[Advice]:
+def _imports(facts: Facts) -> Iterator[Advice]:
     for row in facts["arrivals"]:
         if not row["follows"]:
             yield Advice(
@@ -165,7 +165,7 @@ def _imports(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _transactions(facts: Vitals) -> Iterator[Advice]:
+def _transactions(facts: Facts) -> Iterator[Advice]:
     for row in facts["transactions"]:
         if row["seconds"] > LONG_TRANSACTION_SECONDS:
             yield Advice(
@@ -178,7 +178,7 @@ def _transactions(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _connections(facts: Vitals) -> Iterator[Advice]:
+def _connections(facts: Facts) -> Iterator[Advice]:
     (row,) = facts["connections"]
     if row["used"] > USED_CONNECTIONS * row["most"]:
         yield Advice(
@@ -189,7 +189,7 @@ def _connections(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _pools(facts: Vitals) -> Iterator[Advice]:
+def _pools(facts: Facts) -> Iterator[Advice]:
     for row in facts["pools"]:
         if int(row["maxwait"]) >= WAITING_SECONDS:
             yield Advice(
@@ -203,7 +203,7 @@ def _pools(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _session_shortage(facts: Vitals) -> Iterator[Advice]:
+def _session_shortage(facts: Facts) -> Iterator[Advice]:
     for row in facts["shortage"]:
         yield Advice(
             Urgency.SOON,
@@ -214,7 +214,7 @@ def _session_shortage(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _session_needs(facts: Vitals) -> Iterator[Advice]:
+def _session_needs(facts: Facts) -> Iterator[Advice]:
     for row in facts["needs"]:
         yield Advice(
             Urgency.SOON,
@@ -226,7 +226,7 @@ def _session_needs(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _temporary_files(facts: Vitals) -> Iterator[Advice]:
+def _temporary_files(facts: Facts) -> Iterator[Advice]:
     for row in facts["spills"]:
         if row["bytes"] * DAY > SPILLED_BYTES_PER_DAY * max(row["seconds"], DAY):
             yield Advice(
@@ -238,7 +238,7 @@ def _temporary_files(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _cache_hit_ratio(facts: Vitals) -> Iterator[Advice]:
+def _cache_hit_ratio(facts: Facts) -> Iterator[Advice]:
     (row,) = facts["reads"]
     share = row["cached"] / max(row["cached"] + row["read"], 1)
     if row["read"] > READ_BLOCKS and share < CACHED:
@@ -250,7 +250,7 @@ def _cache_hit_ratio(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _tables(facts: Vitals) -> Iterator[Advice]:
+def _tables(facts: Facts) -> Iterator[Advice]:
     for row in facts["tables"]:
         if row["dead"] > max(BLOATED_ROWS, BLOATED * row["live"]):
             yield Advice(
@@ -270,7 +270,7 @@ def _tables(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-def _indexes(facts: Vitals) -> Iterator[Advice]:
+def _indexes(facts: Facts) -> Iterator[Advice]:
     for row in facts["indexes"]:
         yield Advice(
             Urgency.SOON,
@@ -280,7 +280,7 @@ def _indexes(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _collations(facts: Vitals) -> Iterator[Advice]:
+def _collations(facts: Facts) -> Iterator[Advice]:
     for row in facts["collations"]:
         yield Advice(
             Urgency.NOW,
@@ -291,7 +291,7 @@ def _collations(facts: Vitals) -> Iterator[Advice]:
         )
 
 
-def _sequences(facts: Vitals) -> Iterator[Advice]:
+def _sequences(facts: Facts) -> Iterator[Advice]:
     for row in facts["sequences"]:
         if row["used"] > USED_SEQUENCE:
             yield Advice(
@@ -303,7 +303,7 @@ def _sequences(facts: Vitals) -> Iterator[Advice]:
             )
 
 
-RULES: tuple[Callable[[Vitals], Iterator[Advice]], ...] = (
+RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _lost,
     _unexamined,
     _wraparound,

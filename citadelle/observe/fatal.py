@@ -66,7 +66,7 @@ def _fatal_error(line: str) -> str:
     return str(row.get("message")) if severity == "PANIC" or (own and severity == "FATAL") else ""
 
 
-def remedy(error: str, node: str, *, has_data: bool) -> str:
+def remedy_for(error: str, node: str, *, has_data: bool) -> str:
     """Return the advice for a fatal error, in French."""
     for pattern, text in REMEDIES:
         if re.search(pattern, error, re.IGNORECASE):
@@ -76,7 +76,7 @@ def remedy(error: str, node: str, *, has_data: bool) -> str:
     return f"« invoke logs --node {node} »"
 
 
-def causes(
+def startup_failures(
     topology: Topology, states: Mapping[str, str], inspected: Mapping[str, engine.Container]
 ) -> Iterator[str]:
     """Yield, for each container that fails by itself, its error and the remedy."""
@@ -91,7 +91,7 @@ def causes(
         elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
             since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
             if error := _logged_error(topology, name, since):
-                advice = remedy(error, node, has_data=name in (*topology.pg, *topology.etcd))
+                advice = remedy_for(error, node, has_data=name in (*topology.pg, *topology.etcd))
                 yield f"{name} ne démarre pas ({error}) : {advice}"
 
 

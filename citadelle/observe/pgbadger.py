@@ -65,7 +65,7 @@ class Counts:
 
 def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
     """Yield a node's log entries since ``start``, for one database or all; it may be stopped."""
-    reader = trail._reader(cluster, node, start, '"timestamp"')
+    reader = trail.reader_command(cluster, node, start, '"timestamp"')
     with streams.command(reader) as stream:
         yield from entries(stream, start, database)
 
@@ -125,10 +125,10 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
             f"pgBadger n'a pas fini : {error} Code 137, il manque de mémoire : réduisez --since, "
             "ou donnez --base. Sinon, « invoke up » met son image à jour."
         ) from None
-    return finished(page, head).encode()
+    return finish_page(page, head).encode()
 
 
-def finished(page: str, head: Head) -> str:
+def finish_page(page: str, head: Head) -> str:
     """Add the Content-Security-Policy and the report index's metadata to pgBadger's page."""
     before, opening, rest = page.partition("<head>")
     if not opening or "</html>" not in rest:

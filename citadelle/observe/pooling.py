@@ -41,7 +41,7 @@ KINDS = {
 }
 
 
-def needs(cluster: Cluster) -> Iterator[Row]:
+def session_needs(cluster: Cluster) -> Iterator[Row]:
     """Yield each database, role and application that met a limit of transaction pooling."""
 
     def on(node: str) -> list[list[Any]]:
@@ -64,13 +64,13 @@ def pool_rows(cluster: Cluster) -> Iterator[Row]:
     """Yield the pools of every pooler that answers; `status` reports those that do not."""
     shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
     for pooler in cluster.pgbouncer:
-        with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
+        with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
             for pool in pgbouncer.pools(console):
                 name = f"{pooler}/{pool['database']}"
                 yield {**pool, "name": name, "shares_sessions": pool["database"] in shared}
 
 
-def shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
+def session_shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
     """Yield one row if the current session clients would nearly fill a single pooler."""
     clients: Counter[str] = Counter()
     for row in rows:
@@ -79,7 +79,7 @@ def shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
     needed = pools.connections_needed(topology, [*clients.values()])
     if needed > topology.settings.pg_max_connections:
         [(name, largest)] = clients.most_common(1)
-        room = pools.session_room(topology)
+        room = pools.session_capacity(topology)
         yield {
             "text": f"{clients.total()} clients en mode session, dont {largest} sur {name} : un "
             f"PgBouncer en sert {room.shared}, et {room.ceiling} par base",

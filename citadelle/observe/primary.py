@@ -8,7 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from citadelle.backup.repository import shown
+from citadelle.backup.repository import format_time
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
@@ -43,7 +43,9 @@ def _primary_rows(topology: Topology, leader: str, sql: str) -> list[Any]:
         return []
 
 
-def awaited(topology: Topology, leader: str, starting: Sequence[str]) -> Iterator[str]:
+def blocking_transactions(
+    topology: Topology, leader: str, starting: Sequence[str]
+) -> Iterator[str]:
     """Yield, in French, the transactions that these replicas wait for."""
     for pid, _, database, role, seconds in _primary_rows(topology, leader, OVERFLOWED)[:MAX_SHOWN]:
         yield printable(
@@ -53,12 +55,12 @@ def awaited(topology: Topology, leader: str, starting: Sequence[str]) -> Iterato
         )
 
 
-def expiring(topology: Topology, leader: str) -> list[str]:
+def expiring_passwords(topology: Topology, leader: str) -> list[str]:
     """Return, in French, the roles whose password has expired, or soon will."""
     found, now = [], datetime.now(UTC)
     for role, seconds in _primary_rows(topology, leader, EXPIRING):
         end = datetime.fromtimestamp(max(float(seconds), 0), UTC)
-        day = shown(end, topology.settings)
+        day = format_time(end, topology.settings)
         state = f"expire le {day}"
         if end <= now:
             state = f"a expiré le {day}, d'où « SASL authentication failed »"
@@ -69,7 +71,7 @@ def expiring(topology: Topology, leader: str) -> list[str]:
     return found
 
 
-def unreadable(topology: Topology, leader: str) -> list[str]:
+def unreadable_files(topology: Topology, leader: str) -> list[str]:
     """Return, in French, the unreadable files that would fail a copy or a backup of the primary."""
     with suppress(CitadelleError):
         script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"

@@ -27,18 +27,18 @@ REPLAY = re.compile(r"^\d+ postgres: \S+ startup recovering (\w+)", re.MULTILINE
 STREAMS = re.compile(r"^\d+ postgres: \S+ walreceiver", re.MULTILINE)
 
 
-def marks(topology: Topology) -> set[str]:
+def markers(topology: Topology) -> set[str]:
     """Return progress markers: a new one means progress, while a failing loop repeats its own."""
     found: set[str] = set()
     for node in topology.pg:
         with suppress(CitadelleError):
             container = topology.container(node)
             output = engine.execute(container, "sh", "-c", PROCESSES, seconds=ANSWER_SECONDS)
-            found |= {f"{node} {mark}" for mark in of(output)}
+            found |= {f"{node} {mark}" for mark in parse_markers(output)}
     return found
 
 
-def of(processes: str) -> set[str]:
+def parse_markers(processes: str) -> set[str]:
     """Return one node's markers; the endless replay of a streaming replica does not count."""
     replayed = [] if STREAMS.search(processes) else REPLAY.findall(processes)
     return {*replayed, *map(" ".join, WORK.findall(processes))}

@@ -69,7 +69,7 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
     The database defaults to APP_DATABASE, and the user to the database's owner.
     """
     s = topology.settings
-    owner = s.databases[database := declared(s, database)]
+    owner = s.databases[database := declared_database(s, database)]
     ports = {"rw": s.haproxy_rw_port, "ro": s.haproxy_ro_port}
     pooled = {f"pooled{suffix}": quoting.entry(database, suffix) for suffix in quoting.ENTRIES}
     if path not in (*ports, *pooled):
@@ -90,14 +90,14 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
     ]
 
 
-def declared(s: Settings, database: str) -> str:
+def declared_database(s: Settings, database: str) -> str:
     """Return the database that ``--base`` names, or APP_DATABASE; raise if it is not declared."""
     if (name := unicodedata.normalize("NFC", database) or s.app_database) not in s.databases:
         raise CitadelleError(f"Pas une base déclarée : {name} ({', '.join(s.databases)}).")
     return name
 
 
-def writers(node: str) -> list[str]:
+def log_containers(node: str) -> list[str]:
     """Return the containers that hold a node's logs; PostgreSQL's are in its ``-log`` container."""
     return [node, f"{node}-log"] if kind_of(node) == "pg" else [node] if node else []
 

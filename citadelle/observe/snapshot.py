@@ -168,7 +168,7 @@ class Status:
         """Return, in French, what will need attention: placement, refusals, backups, expiries."""
         return [
             *([str(self.maintenance)] if self.maintenance else []),
-            *inventory_rules.warned(self.topology),
+            *inventory_rules.warnings(self.topology),
             *self.held,
             *self.crowded,
             *backups.warnings(self.topology, self.saved),

@@ -26,7 +26,7 @@ from citadelle.pki import overlap
 from citadelle.pki.site import service
 
 
-def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
+def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
     """Collect only what :meth:`Status.problems` needs, since wait loops call this often.
 
     A component that does not answer is reported in the result, and raises nothing. ``looked`` is a
@@ -35,9 +35,9 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     ca = pki.clients_file(cluster.home)
     shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
     # Inspect the containers first, so that later calls do not wait for an unreachable machine.
-    found, silent = looked or containers.look(cluster)
+    found, silent = looked or containers.observe(cluster)
     members, paused = Patroni(cluster).view()
-    states = containers.words(cluster.topology, found, silent)
+    states = containers.states(cluster.topology, found, silent)
     leader = next((m.name for m in members if m.role == "leader"), None)
     starting = [m.name for m in members if m.state == "starting"]
     voters, state = Etcd(cluster).members(), None
@@ -46,7 +46,7 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
     return Status(
         maintenance=state,
         topology=cluster.topology,
-        causes=[*primary.awaited(cluster.topology, leader, starting)]
+        causes=[*primary.blocking_transactions(cluster.topology, leader, starting)]
         if leader and starting
         else [],
         ca=str(shown),
@@ -54,7 +54,7 @@ def health(cluster: Cluster, looked: containers.Looked | None = None) -> Status:
         etcd=voters,
         containers=states,
         paused=paused,
-        unstarted=containers.unstarted(cluster.topology, found),
+        unstarted=containers.failed_to_start(cluster.topology, found),
         refusals=dict(
             _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
         ),
@@ -71,17 +71,17 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
     poolers = [p for p in cluster.pgbouncer if seen.containers[p] == "healthy"]
     with ThreadPoolExecutor() as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
-        seconds = pool.submit(lag.seconds, cluster.topology, seen.leader)
+        seconds = pool.submit(lag.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         held = pool.submit(_paused_databases, cluster, poolers)
         asked = [seen.leader] if seen.leader else []
-        files = [pool.submit(primary.unreadable, cluster.topology, node) for node in asked]
-        roles = [pool.submit(primary.expiring, cluster.topology, node) for node in asked]
+        files = [pool.submit(primary.unreadable_files, cluster.topology, node) for node in asked]
+        roles = [pool.submit(primary.expiring_passwords, cluster.topology, node) for node in asked]
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
     try:
-        keys = dcs.read(cluster)
+        keys = dcs.read_keys(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
     except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
@@ -117,11 +117,11 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
             *diagnosis.repairs(cluster.topology, keys),
             *(line for found in roles for line in found.result()),
             *upgrade_state.warnings(cluster.home),
-            *drilled.warnings(saved),
+            *drilled.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *overlap.unfinished(cluster.home),
             *service.unfinished(cluster.home),
-            *pki.ageing(cluster),
+            *pki.renewal_warnings(cluster),
         ],
     )
 
@@ -131,13 +131,13 @@ def _failures(seen: Status) -> Iterator[str]:
     quorum = any(member.healthy for member in seen.etcd)
     for name, nodes in diagnosis.lost_sites(seen.topology, seen.containers).items():
         if not (seen.leader and {*nodes} <= {*seen.drained}):
-            yield diagnosis.lost_site(seen.topology, name, seen.leader, quorum=quorum)
+            yield diagnosis.lost_site_advice(seen.topology, name, seen.leader, quorum=quorum)
     if seen.topology.several and seen.problems():
         answering = [one for one in seen.topology.machines if one.name not in seen.silent]
         with suppress(CitadelleError):
             for machine, facts in engine.each(answering, survey.facts_of).items():
-                yield from (f"{machine.name} : {one}" for one in hardening.broken(facts))
-    yield from fatal.causes(seen.topology, seen.containers, seen.inspected)
+                yield from (f"{machine.name} : {one}" for one in hardening.network_problems(facts))
+    yield from fatal.startup_failures(seen.topology, seen.containers, seen.inspected)
 
 
 def _refusals(
@@ -147,7 +147,7 @@ def _refusals(
     for pooler in poolers:
         if not pgbouncer.listens(cluster.topology, pooler):
             yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
-        elif leader and (reason := connect.refused_by(cluster, pooler)):
+        elif leader and (reason := connect.pooler_refusal(cluster, pooler)):
             yield pooler, f"l'application n'entre pas ({reason})"
 
 
@@ -156,8 +156,8 @@ def _paused_databases(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
     found = []
     for pooler in poolers:
         # A pooler that does not answer is already reported as a problem.
-        with suppress(CitadelleError), pgbouncer.opened(cluster, pooler) as console:
-            if names := pgbouncer.held(console):
+        with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
+            if names := pgbouncer.paused_databases(console):
                 more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
                 found.append(
                     f"{pooler} : la base {names[0]}{more} est en pause, ses clients attendent "

@@ -26,7 +26,7 @@ from citadelle.clients.confined import Confined, Volume
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import suffixed
-from citadelle.model.parsing.variables import SECOND
+from citadelle.model.parsing.variables import SECOND_SUFFIX
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
@@ -35,7 +35,7 @@ REFUSED = ("28", "42501")
 # Entries are recognised by their source file, because anybody can log "AUDIT:" with RAISE LOG.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
-SEARCH = programs.command("log/log_files.py")
+SEARCH = programs.program_command("log/log_files.py")
 AGO = re.compile(r"(\d{1,4})([hj])")
 # An operator's superuser session has an application_name with this prefix. The name is taken from
 # the login entry, which a later SET cannot change.
@@ -45,7 +45,7 @@ LOGIN_UID = Path("/proc/self/loginuid")
 
 
 @dataclass(frozen=True)
-class Act:
+class Event:
     """One audited action or refusal; ``entry`` is PostgreSQL's own log entry."""
 
     node: str
@@ -83,7 +83,7 @@ class Act:
         )
 
 
-def signature() -> str:
+def operator_application_name() -> str:
     """Return an application_name that identifies the operator, even under su or sudo."""
     name = os.environ.get("SUDO_USER", "") if os.getuid() == 0 else ""
     with suppress(OSError, KeyError, ValueError, OverflowError):  # no login, as in a service
@@ -94,7 +94,7 @@ def signature() -> str:
     return OPERATOR + re.sub(r"\s", "_", who)
 
 
-def since(text: str) -> datetime:
+def parse_since(text: str) -> datetime:
     """Parse a start time: ``24h``, ``7j``, or a date in this machine's time zone."""
     if found := AGO.fullmatch(text):
         number = int(found[1])
@@ -109,19 +109,22 @@ def since(text: str) -> datetime:
 
 def search(
     cluster: Cluster, start: datetime, user: str = "", nodes: Sequence[str] | None = None
-) -> Iterator[Act]:
+) -> Iterator[Event]:
     """Yield the events of one role, or of all, since ``start``, in chronological order.
 
     ``nodes`` restricts the search to some nodes.
     """
     # Include the role's second account, whose actions count as the role's own.
-    names = (user, suffixed(user, SECOND)) if user else ()
+    names = (user, suffixed(user, SECOND_SUFFIX)) if user else ()
     words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names]
     words = words or [*WORDS, f"application_name={OPERATOR}"]
     previous = None
     with ExitStack() as stack:
         found = [
-            _acts(node, stack.enter_context(streams.command(_reader(cluster, node, start, *words))))
+            _events(
+                node,
+                stack.enter_context(streams.command(reader_command(cluster, node, start, *words))),
+            )
             for node in (cluster.pg if nodes is None else nodes)
         ]
         for act in heapq.merge(*found, key=lambda act: act.moment):
@@ -130,7 +133,7 @@ def search(
             previous = act.key
 
 
-def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[str]:
+def reader_command(cluster: Cluster, node: str, start: datetime, *words: str) -> list[str]:
     """Return the command line of a confined container that can only search a node's log."""
     volume = Volume(f"{cluster.name}_log-{node}", "/var/log/citadelle", read_only=True)
     reader = Confined(
@@ -142,7 +145,7 @@ def _reader(cluster: Cluster, node: str, start: datetime, *words: str) -> list[s
     return reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
 
 
-def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:
+def _events(node: str, stream: IO[bytes]) -> Iterator[Event]:
     """Yield the events of one node's log. A refused user name may not be valid UTF-8."""
     entries = (json.loads(line.decode(errors="replace")) for line in stream)
     operators: dict[str, str] = {}
@@ -152,18 +155,18 @@ def _acts(node: str, stream: IO[bytes]) -> Iterator[Act]:
         entering = local and entry.get("file_name") == "postinit.c"
         if entering and (login := LOGIN.search(entry["message"])):
             operators[entry["session_id"]] = login[1]
-        if act := act_of(node, entry):
+        if act := parse_event(node, entry):
             # The login may be in an older file.
             named = str(entry.get("application_name", "")) if local else ""
             claimed = named.removeprefix(OPERATOR) if named.startswith(OPERATOR) else ""
             yield replace(act, operator=operators.get(entry.get("session_id"), claimed))
 
 
-def act_of(node: str, entry: dict[str, Any]) -> Act | None:
+def parse_event(node: str, entry: dict[str, Any]) -> Event | None:
     """Return the event that a log entry records, or None if it is no audit entry or refusal."""
     state = str(entry.get("state_code", ""))
     if state.startswith(REFUSED):
-        return Act(node, entry, str(entry["line_num"]), REFUSAL, state, entry["message"])
+        return Event(node, entry, str(entry["line_num"]), REFUSAL, state, entry["message"])
     written = entry.get("file_name") == SOURCE and entry["message"].startswith(AUDIT)
     # Parallel workers repeat what their leader wrote.
     if not written or entry.get("backend_type") == "parallel worker":
@@ -171,10 +174,10 @@ def act_of(node: str, entry: dict[str, Any]) -> Act | None:
     return _audited(node, entry)
 
 
-def _audited(node: str, entry: dict[str, Any]) -> Act:
+def _audited(node: str, entry: dict[str, Any]) -> Event:
     """Parse pgAudit's CSV fields (its README, "Format"); a truncated entry has fewer of them."""
     fields = next(csv.reader([entry["message"].removeprefix(AUDIT)]))
     _, number, part, name, command, _, target, text, parameters = [*fields, *[""] * 9][:9]
     given = "" if parameters in ("", "<none>", "<not logged>") else f"  [{parameters}]"
     what = f"{command} {target}".strip()
-    return Act(node, entry, f"{number},{part}", KINDS.get(name, name), what, text + given)
+    return Event(node, entry, f"{number},{part}", KINDS.get(name, name), what, text + given)

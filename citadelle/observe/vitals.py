@@ -18,7 +18,7 @@ from citadelle.observe import pooling
 
 Row = dict[str, Any]
 # This maps the name of each query below to its rows.
-Vitals = dict[str, list[Row]]
+Facts = dict[str, list[Row]]
 
 SERVER = {
     # A closed database (connection limit 0) was kept, or left unfinished, by a restore.
@@ -94,19 +94,19 @@ TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s'
 IGNORE_EXIT_CODE = ("sh", "-c", '"$@" 2>&1 || true', "sh")
 
 
-def read(cluster: Cluster, primary: str) -> Vitals:
+def read(cluster: Cluster, primary: str) -> Facts:
     """Return all the statistics; raise CitadelleError if the primary does not answer."""
     topology, s = cluster.topology, cluster.settings
-    found: Vitals = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
-    there = declared.look(topology, primary)
+    found: Facts = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
+    there = declared.observe(topology, primary)
     found["lost"] = [{"text": t} for t in (*state.lost(s, there), *state.conflicts(s, there))]
     # A declared slot that is lost has its own remedy.
     own = {slot.name for slot in s.catalog.slots}
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
     names = [row["name"] for row in found["databases"] if not row["closed"]]
     found["pools"] = list(pooling.pool_rows(cluster))
-    found["shortage"] = list(pooling.shortage(topology, found["pools"]))
-    found["needs"] = [row for row in pooling.needs(cluster) if row["base"] in s.databases]
+    found["shortage"] = list(pooling.session_shortage(topology, found["pools"]))
+    found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
     return found | _per_database(topology, primary, names)
 
 
@@ -119,9 +119,9 @@ def _query(queries: Mapping[str, str]) -> str:
     return f"{TIMEOUTS} SELECT jsonb_build_object({parts});\n"
 
 
-def _per_database(topology: Topology, primary: str, names: list[str]) -> Vitals:
+def _per_database(topology: Topology, primary: str, names: list[str]) -> Facts:
     """Return the rows of these databases, each with its ``base``; ``unseen`` has the failures."""
-    found: Vitals = {kind: [] for kind in (*DATABASE, "unseen")}
+    found: Facts = {kind: [] for kind in (*DATABASE, "unseen")}
     while names:
         lines = _query_databases(topology, primary, names).split("\n")
         answers = [json.loads(line) for line in lines if line.startswith('{"tables"')]

@@ -72,7 +72,7 @@ def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
     """
     settings = cluster.settings
     disk = checks.read(cluster, now)
-    found = checks.judge(disk, settings.cert_renew_days, settings.cert_days)
+    found = checks.find_problems(disk, settings.cert_renew_days, settings.cert_days)
     due = first_of_each(problem for problem in found if problem.kind is not Kind.OPEN)
     # A CA that expires soon still signs: the operator decides when to replace it. A certificate
     # that expires with its CA would not last longer if it were reissued.
@@ -82,14 +82,17 @@ def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
             if ends[key] == ends[plane, AUTHORITY]:
                 del due[key]
     _refuse_to_orphan(cluster.home, [p for p in due.values() if p.name == AUTHORITY], disk.now)
-    foreign.refuse(cluster.home, [key for key in due if key[1] == AUTHORITY])
-    for key in foreign.among(cluster.home, due):
+    foreign.refuse_foreign(cluster.home, [key for key in due if key[1] == AUTHORITY])
+    for key in foreign.foreign_certificates(cluster.home, due):
         del due[key]
     return _issue(cluster, disk, due, PLANES)
 
 
 def _issue(
-    cluster: Cluster, disk: checks.Disk, due: dict[tuple[str, str], Problem], planes: Sequence[str]
+    cluster: Cluster,
+    disk: checks.DiskState,
+    due: dict[tuple[str, str], Problem],
+    planes: Sequence[str],
 ) -> list[Issued]:
     issuer = Issuer(cluster.home, cluster.settings, disk, due, _serials(cluster.home))
     found = [issued for plane in planes for issued in issuer.plane(plane)]
@@ -97,20 +100,20 @@ def _issue(
     return found
 
 
-def ageing(cluster: Cluster, now: datetime | None = None) -> list[str]:
+def renewal_warnings(cluster: Cluster, now: datetime | None = None) -> list[str]:
     """Return French warnings, with advice, about what `ensure` cannot renew.
 
     These are CAs that expire before a new certificate would, and foreign or site certificates.
     """
     disk = checks.read(cluster, now)
-    due = first_of_each(checks.judge(disk, 0, cluster.settings.cert_days))
+    due = first_of_each(checks.find_problems(disk, 0, cluster.settings.cert_days))
     authorities = [
         f"{due[plane, AUTHORITY]} : « invoke rotate --authority {plane} »"
         for plane in _planes_with_expiring_ca(cluster.home, due, disk.now)
     ]
     return [
         *authorities,
-        *foreign.among(cluster.home, due).values(),
+        *foreign.foreign_certificates(cluster.home, due).values(),
         *judgment.warnings(cluster, now),
     ]
 
@@ -123,13 +126,13 @@ def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
     for plane in planes:
         if disk.authorities[plane].pair is None:
             raise CitadelleError(f"{disk.authorities[plane].problems[0]}. Rien n'a été écrit.")
-    foreign.refuse(cluster.home, due)
+    foreign.refuse_foreign(cluster.home, due)
     return _issue(cluster, disk, due, planes)
 
 
 def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[Problem]:
     """Return all that is wrong today or expires within the given number of days."""
-    own = checks.judge(checks.read(cluster, now), days, days)
+    own = checks.find_problems(checks.read(cluster, now), days, days)
     return own + judgment.problems(cluster, days, now)
 
 
@@ -143,10 +146,10 @@ def require(cluster: Cluster, now: datetime | None = None) -> None:
 
 def require_own(cluster: Cluster, now: datetime | None = None) -> None:
     """Do as `require`, but ignore the certificates that the site's CA signed."""
-    found = checks.judge(checks.read(cluster, now), 0, 0)
+    found = checks.find_problems(checks.read(cluster, now), 0, 0)
     if not found:
         return
-    foreign.refuse(cluster.home, first_of_each(found))
+    foreign.refuse_foreign(cluster.home, first_of_each(found))
     if all(problem.kind is Kind.MISSING for problem in found):
         raise CitadelleError(f"{ABSENT} ({_shortened([p.file for p in found])})")
     lines = [str(problem) for problem in first_of_each(found).values()]
@@ -185,7 +188,7 @@ def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
     )
 
 
-def ends(cluster: Cluster) -> dict[str, int]:
+def expiry_timestamps(cluster: Cluster) -> dict[str, int]:
     """Return the earliest expiry in each plane and site folder, as a Unix timestamp."""
     wanted = {(c.plane, c.name) for c in certificates(cluster.topology)}
     return {
@@ -195,7 +198,7 @@ def ends(cluster: Cluster) -> dict[str, int]:
             if name == AUTHORITY or (plane, name) in wanted
         )
         for plane in PLANES
-    } | {name: int(end.timestamp()) for name, end in judgment.ends(cluster).items()}
+    } | {name: int(end.timestamp()) for name, end in judgment.expiry_dates(cluster).items()}
 
 
 def fingerprint(home: Home) -> str:

@@ -101,7 +101,9 @@ def build(chain: Chain, pool: Sequence[x509.Certificate]) -> Chain:
     return next((one for one in tries if is_root(one[-1])), max(tries, key=len, default=chain))
 
 
-def refusal(chain: Chain, key: Path, trusted: Sequence[x509.Certificate], flags: int = 0) -> str:
+def handshake_error(
+    chain: Chain, key: Path, trusted: Sequence[x509.Certificate], flags: int = 0
+) -> str:
     """Return, in French, why a client that trusts these CAs refuses the chain; else empty.
 
     It runs an in-memory handshake with OpenSSL, as libpq and PgBouncer would, ignoring dates.

@@ -14,19 +14,19 @@ from cryptography import x509
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import certificate_specs
-from citadelle.model.topology.certificate_specs import PLANES, Certificate
+from citadelle.model.topology.certificate_specs import PLANES, CertificateSpec
 from citadelle.pki import policy, store
 from citadelle.pki.store import AUTHORITY, Kind, Problem, Stored
 
 
 @dataclass(frozen=True)
-class Disk:
+class DiskState:
     """The CAs and certificates on disk, read once at the time ``now``."""
 
     cluster: str
     now: datetime
     authorities: dict[str, Stored]
-    leaves: dict[Certificate, Stored]
+    leaves: dict[CertificateSpec, Stored]
 
     @property
     def all(self) -> tuple[Stored, ...]:
@@ -34,9 +34,9 @@ class Disk:
         return (*self.authorities.values(), *self.leaves.values())
 
 
-def read(cluster: Cluster, now: datetime | None = None) -> Disk:
+def read(cluster: Cluster, now: datetime | None = None) -> DiskState:
     """Read every CA and every specified certificate; ``now`` is for tests."""
-    return Disk(
+    return DiskState(
         cluster.name,
         now or datetime.now(UTC),
         {plane: store.read(cluster.home, plane, AUTHORITY) for plane in PLANES},
@@ -52,7 +52,7 @@ def authority_name(cluster: str, plane: str) -> str:
     return f"Citadelle {cluster} {plane}"
 
 
-def judge(disk: Disk, leaf_days: int, authority_days: int) -> list[Problem]:
+def find_problems(disk: DiskState, leaf_days: int, authority_days: int) -> list[Problem]:
     """Return every problem: CAs first, and each certificate's most important problem first.
 
     A certificate that ends within the given number of days is a problem of kind SOON.
@@ -84,7 +84,9 @@ def _authority(stored: Stored, common_name: str) -> Iterator[Problem]:
     yield from stored.problems
 
 
-def _leaf(stored: Stored, spec: Certificate, authorities: dict[str, Stored]) -> Iterator[Problem]:
+def _leaf(
+    stored: Stored, spec: CertificateSpec, authorities: dict[str, Stored]
+) -> Iterator[Problem]:
     if stored.certificate:
         yield from _chain(stored, stored.certificate, authorities)
         for difference in policy.leaf_differences(stored.certificate, spec):

@@ -11,10 +11,12 @@ from citadelle.base.workspace import Home
 from citadelle.pki import chains, store
 
 # The name of every CA that Citadelle creates starts with this (see `authority_name`).
-OURS = "Citadelle "
+CA_NAME_PREFIX = "Citadelle "
 
 
-def among(home: Home, wanted: Iterable[tuple[str, str]]) -> dict[tuple[str, str], str]:
+def foreign_certificates(
+    home: Home, wanted: Iterable[tuple[str, str]]
+) -> dict[tuple[str, str], str]:
     """Return a French message, by plane and name, for each file that another CA signed."""
     return {
         (plane, name): (
@@ -27,9 +29,9 @@ def among(home: Home, wanted: Iterable[tuple[str, str]]) -> dict[tuple[str, str]
     }
 
 
-def refuse(home: Home, wanted: Iterable[tuple[str, str]]) -> None:
+def refuse_foreign(home: Home, wanted: Iterable[tuple[str, str]]) -> None:
     """Raise CitadelleError if another CA signed one of these files."""
-    if found := among(home, wanted):
+    if found := foreign_certificates(home, wanted):
         raise CitadelleError("\n".join([*found.values(), "Rien n'a été écrit."]))
 
 
@@ -40,6 +42,6 @@ def _foreign_issuer(home: Home, plane: str, name: str) -> str | None:
         return None
     for certificate in found:
         names = certificate.issuer.get_attributes_for_oid(NameOID.COMMON_NAME)
-        if not any(str(one.value).startswith(OURS) for one in names):
+        if not any(str(one.value).startswith(CA_NAME_PREFIX) for one in names):
             return certificate.issuer.rfc4514_string() or "(vide)"
     return None

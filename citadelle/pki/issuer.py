@@ -9,9 +9,9 @@ from cryptography import x509
 
 from citadelle.base.workspace import Home
 from citadelle.model.settings import Settings
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import policy, store
-from citadelle.pki.checks import Disk, authority_name
+from citadelle.pki.checks import DiskState, authority_name
 from citadelle.pki.policy import Pair, Validity
 from citadelle.pki.store import AUTHORITY, Problem
 
@@ -32,7 +32,7 @@ class Issuer:
 
     home: Home
     settings: Settings
-    disk: Disk
+    disk: DiskState
     due: dict[tuple[str, str], Problem]
     serials: set[int]
 
@@ -51,7 +51,7 @@ class Issuer:
         validity = Validity.of(self.disk.now, self.settings.ca_days)
         return policy.new_authority(name, validity, self._serial())
 
-    def _leaf(self, spec: Certificate, authority: Pair) -> Pair:
+    def _leaf(self, spec: CertificateSpec, authority: Pair) -> Pair:
         limit = authority.certificate.not_valid_after_utc
         validity = Validity.of(self.disk.now, self.settings.cert_days, limit)
         return policy.new_leaf(spec, authority, validity, self._serial())

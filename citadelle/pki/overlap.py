@@ -69,7 +69,7 @@ def hand_over(cluster: Cluster, plane: str) -> None:
     """Reissue every certificate of the plane from the new CA; the old one is still trusted."""
     home = cluster.home
     _refuse_foreign(home, plane)
-    if judgment.lacks_next(Folder(home, plane)):
+    if judgment.next_ca_is_unsigned(Folder(home, plane)):
         raise CitadelleError(
             f"{plane} : le site n'a pas signé la nouvelle autorité, que ses clients refuseraient. "
             f"« invoke certs.request --plane {plane} », « invoke certs.import », puis relancez."
@@ -104,4 +104,6 @@ def retire(cluster: Cluster, plane: str) -> None:
 
 
 def _refuse_foreign(home: Home, plane: str) -> None:
-    foreign.refuse(home, [(plane, path.stem) for path in sorted((home.pki / plane).glob("*.crt"))])
+    foreign.refuse_foreign(
+        home, [(plane, path.stem) for path in sorted((home.pki / plane).glob("*.crt"))]
+    )

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 
 # A container whose clock is a little late must accept a certificate just issued.
 CLOCK_SKEW = timedelta(minutes=5)
@@ -74,7 +74,7 @@ def new_authority(common_name: str, validity: Validity, serial: int) -> Pair:
 
 
 def new_leaf(
-    spec: Certificate,
+    spec: CertificateSpec,
     authority: Pair,
     validity: Validity,
     serial: int,
@@ -105,7 +105,7 @@ def authority_differences(certificate: x509.Certificate, common_name: str) -> It
     yield from _differences(certificate, _name(common_name), authority_extensions())
 
 
-def leaf_differences(certificate: x509.Certificate, spec: Certificate) -> Iterator[str]:
+def leaf_differences(certificate: x509.Certificate, spec: CertificateSpec) -> Iterator[str]:
     """Yield, in French, how a certificate differs from its spec."""
     yield from _differences(certificate, _name(spec.common_name), leaf_extensions(spec))
 
@@ -173,7 +173,7 @@ def authority_extensions() -> Extensions:
     )
 
 
-def leaf_extensions(spec: Certificate) -> Extensions:
+def leaf_extensions(spec: CertificateSpec) -> Extensions:
     """Return a leaf's extensions; its SAN is critical without a subject (RFC 5280, 4.2.1.6)."""
     sides = zip((spec.server, spec.client), USAGES, strict=True)
     names: list[x509.GeneralName] = [x509.DNSName(name) for name in sorted(set(spec.dns))]

@@ -66,5 +66,5 @@ def create(folder: Path) -> Project:
         project.write(name, content)
     project.git("init", "--quiet")
     project.commit()
-    minisign.own(folder / "cle" / "citadelle.key")
+    minisign.load_or_create(folder / "cle" / "citadelle.key")
     return project

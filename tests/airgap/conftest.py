@@ -28,7 +28,7 @@ def image() -> str:
         engine.require()
     except CitadelleError as error:
         pytest.exit(str(error), returncode=2)
-    return image_build.apart(factory.topology().settings, dnf.SOURCES)
+    return image_build.build_standalone(factory.topology().settings, dnf.SOURCES)
 
 
 @pytest.fixture(scope="session")

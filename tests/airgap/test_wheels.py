@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.airgap import wheels
-from citadelle.airgap.wheels import Set
+from citadelle.airgap.wheels import WheelSet
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import image_build
 
@@ -48,7 +48,7 @@ class Place:
 
     def gather(self) -> None:
         """Write the set."""
-        one = Set("py3.12", "3.12", self.lock, "requirements.lock")
+        one = WheelSet("py3.12", "3.12", self.lock, "requirements.lock")
         wheels._gather(one, self.target, "x86_64")
 
 

@@ -17,7 +17,7 @@ KEPT = f"{PLACE}/backup/kept"
 
 def shell(cluster, script, *arguments):
     """Run a few lines beside the repository."""
-    jobs = pgbackrest.jobs(cluster.topology)
+    jobs = pgbackrest.jobs_container(cluster.topology)
     return engine.execute(jobs, "sh", "-euc", script, "sh", *arguments).strip()
 
 
@@ -74,7 +74,7 @@ def burn(cluster):
     """Leave nothing of the cluster but its home's .env and certificates."""
     teardown.down(cluster)
     machines = cluster.topology.machines
-    for name in keeper.found(cluster.name, pki.fingerprint(cluster.home), machines):
+    for name in keeper.find(cluster.name, pki.fingerprint(cluster.home), machines):
         engine.cli.docker("rm", name)
     engine.cli.docker("volume", "rm", *owned(cluster, "volume"))
     cluster.home.compose_env.unlink()

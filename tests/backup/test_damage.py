@@ -51,7 +51,7 @@ def rows_back(arena):
 def test_segment_is_named_with_the_last_moment(arena, batches, how):
     """No row comes back and no copy stays; the moment that it names gives the first two batches."""
     # Paused: it would close the gap by a backup, from which the other tests would then start.
-    keeper = pgbackrest.jobs(arena.topology)
+    keeper = pgbackrest.jobs_container(arena.topology)
     engine.cli.docker("kill", "--signal=STOP", keeper)
     try:
         with damaged(arena, batches.file, how):
@@ -124,13 +124,13 @@ def test_nothing_is_recreated_before_the_answer(arena, batches):
 def test_restore_in_place_that_falls_short_gives_today_s_data_back(arena, batches):
     """The cluster serves again, with its last commit."""
     sql(arena, "CREATE TABLE today AS SELECT 7 AS n")
-    shown = repository.shown(datetime.fromisoformat(batches.moment), arena.settings)
+    shown = repository.format_time(datetime.fromisoformat(batches.moment), arena.settings)
     with damaged(arena, batches.file, TRUNCATE):
         said = refused(arena, "restore", "--to", batches.moment, stdin=f"revenir au {shown}\n")
 
     assert batches.third in said
     assert sql(arena, "SELECT n FROM today") == 7
-    assert (status.observe(arena).problems(), in_place.former(arena)) == ([], [])
+    assert (status.observe(arena).problems(), in_place.nodes_with_former_data(arena)) == ([], [])
     sql(arena, "DROP TABLE today")
 
 
@@ -145,7 +145,7 @@ def test_missing_files_are_seen_at_once(arena):
     assert f"{full} est abîmée (bundle/" in said
     assert f"{later} est abîmée (elle dépend de {full})" in said
     pgbackrest.check(arena.topology)
-    assert not [*backups.damage(repository.observe(arena.topology))]
+    assert not [*backups.damage_warnings(repository.observe(arena.topology))]
 
 
 def test_scheduled_verification_reads_every_backup(arena, batches):
@@ -166,7 +166,7 @@ def test_scheduled_verification_reads_every_backup(arena, batches):
         wait_until(unmeasured, "Mesure", 60)
 
     backups.verify(arena, print)
-    assert not [*backups.damage(repository.observe(arena.topology))]
+    assert not [*backups.damage_warnings(repository.observe(arena.topology))]
 
 
 def test_primary_that_does_not_start_leaves_a_way_back(arena, monkeypatch):

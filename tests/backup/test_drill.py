@@ -35,7 +35,7 @@ printf "\\\\$(printf %o $((byte ^ 1)))" | dd of="$file" bs=1 seek="$at" conv=not
 def spoilt(arena: Cluster) -> Iterator[Cluster]:
     """The cluster while its newest backup has one wrong bit."""
     backups.take(arena, "full", lambda _: None)
-    jobs = pgbackrest.jobs(arena.topology)
+    jobs = pgbackrest.jobs_container(arena.topology)
     # Resolved once: a newer one may come meanwhile.
     newest = engine.execute(jobs, "readlink", "-f", LATEST).strip()
     engine.execute(jobs, "sh", "-c", FLIP, "flip", newest)

@@ -33,7 +33,7 @@ def locked(arena: Cluster) -> Iterator[Cluster]:
 def test_wrong_key_is_named(locked: Cluster) -> None:
     """Nothing is restored, nothing written; what to do is said."""
     with pytest.raises(CitadelleError, match=r"BACKUP_KEY de \.env : remettez"):
-        side_copy.bring(locked, Request(), Steps())
+        side_copy.restore(locked, Request(), Steps())
     with pytest.raises(CitadelleError, match="Sauvegarde impossible"):
         backups.take(locked, "incr", lambda _: None)
     found = repository.observe(locked.topology)

@@ -62,12 +62,12 @@ def dpi(arena: Cluster) -> Iterator[Cluster]:
     added = invoke(arena.home, "db.add", BASE, "--owner", OWNER, "--encoding", "LATIN9")
     assert added.returncode == 0, added.stderr
     cluster = Cluster.load(arena.home)
-    accounts.give_password(cluster.topology, Patroni(cluster).require_leader(), OWNER, PASSWORD)
+    accounts.set_password(cluster.topology, Patroni(cluster).require_leader(), OWNER, PASSWORD)
     run(cluster, CONTENTS)
     backups.take(cluster, "incr", lambda _: None)
     yield cluster
     side_copy.drop(cluster)
-    for name in (*one_database.of(cluster, BASE).kept(), BASE):
+    for name in (*one_database.swap_of(cluster, BASE).kept(), BASE):
         superuser(cluster, f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE);')
     file.write_text(before) if before else file.unlink()
     assert invoke(arena.home, "up").returncode == 0
@@ -92,14 +92,14 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
             reader.execute(COUNT)
     kept = "SELECT lo_get(777), nextval('patients_id_seq') > 1000, getdatabaseencoding()"
     assert run(dpi, kept, "pooled") == [(b"scan", True, "LATIN9")]
-    found = declared.look(dpi.topology, Patroni(dpi).require_leader())
+    found = declared.observe(dpi.topology, Patroni(dpi).require_leader())
     assert state.differences(dpi.topology, found) == []
     assert one_database.STAGING not in found.databases
 
 
 def test_former_state_serves_again(dpi: Cluster) -> None:
     """By the command that was printed, once confirmed; the restored one is kept in turn."""
-    (kept,) = one_database.of(dpi, BASE).kept()
+    (kept,) = one_database.swap_of(dpi, BASE).kept()
     assert kept in invoke(dpi.home, "doctor").stdout
     assert invoke(dpi.home, "restore.back", kept, stdin="oui\n").returncode == 2
     assert run(dpi, COUNT) == [(1000,)]
@@ -108,7 +108,7 @@ def test_former_state_serves_again(dpi: Cluster) -> None:
 
     assert done.returncode == 0, done.stderr
     assert run(dpi, COUNT) == [(10,)]
-    assert len(one_database.of(dpi, BASE).kept().keys() - {kept}) == 1
+    assert len(one_database.swap_of(dpi, BASE).kept().keys() - {kept}) == 1
 
 
 def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:

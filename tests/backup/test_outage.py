@@ -48,7 +48,9 @@ def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -
     with ThreadPoolExecutor() as pool:
         taken = pool.submit(backups.take, arena, "full", lambda _: None)
         wait_until(
-            lambda: None if pgbackrest.running(arena.topology) or taken.done() else "pas encore",
+            lambda: (
+                None if pgbackrest.running_backup(arena.topology) or taken.done() else "pas encore"
+            ),
             "Sauvegarde en cours",
             BEGUN_SECONDS,
             poll=0.05,
@@ -133,13 +135,16 @@ def test_check_names_a_stopped_repository(arena: Cluster) -> None:
 
 def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:
     """Although more waits than BACKUP_QUEUE_MB, at its default."""
-    known, segments = mixed_verdict.gaps(arena), arena.settings.backup_queue_mb // SEGMENT_MB + 5
+    known, segments = (
+        mixed_verdict.archive_gaps(arena),
+        arena.settings.backup_queue_mb // SEGMENT_MB + 5,
+    )
     leader = Patroni(arena).require_leader()
     with stopped(arena):
         postgres.run_sql(arena.topology, leader, ROTATE * segments, seconds=300)
         assert waiting(arena) >= segments
 
-    assert mixed_verdict.archive(arena, known) == []
+    assert mixed_verdict.archive_problems(arena, known) == []
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """Test the exit path of docs/differences.md: a backup restores with Debian's packages alone."""
 
 from citadelle.backup import backups
-from citadelle.backup.source import PLACE, Source
+from citadelle.backup.source import REPOSITORY_PATH, Source
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
@@ -28,13 +28,22 @@ def test_backup_opens_without_anything_of_ours(arena):
     sql(arena, "INSERT INTO leaving VALUES (2)")
     backups.flush(arena)
     timeline = next(m.timeline for m in Patroni(arena).members() if m.role == "leader")
-    volumes = [f"--volume={v}:{PLACE}/{part}:ro" for part, v in Source(arena).volumes.items()]
+    volumes = [
+        f"--volume={v}:{REPOSITORY_PATH}/{part}:ro" for part, v in Source(arena).volumes.items()
+    ]
     script = (ROOT / "docs/exemples/sans-citadelle.sh").read_text()
     search = f"--env=PGOPTIONS=-c search_path={sql(arena, 'SELECT current_schema')}"
 
     said = engine.cli.docker(
         *("run", "--rm", "-i", "--network=none", "--user=0", search, *volumes, *labels(arena)),
-        *("--entrypoint=sh", images.name(arena.topology, "pg"), "-ec", OPEN, script, PLACE),
+        *(
+            "--entrypoint=sh",
+            images.name(arena.topology, "pg"),
+            "-ec",
+            OPEN,
+            script,
+            REPOSITORY_PATH,
+        ),
         *(label, str(timeline), s.postgres_user, s.app_database),
         stdin=s.backup_key.reveal().encode(),
     )

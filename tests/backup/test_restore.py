@@ -21,7 +21,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.machines.data_volumes import PGDATA, within
+from citadelle.machines.data_volumes import PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place, side_copy
@@ -77,7 +77,7 @@ def accident(arena: Cluster) -> Iterator[Accident]:
 @pytest.fixture(scope="class")
 def copy(arena: Cluster, accident: Accident) -> Iterator[Cluster]:
     """The data of the second before, beside the cluster."""
-    side_copy.bring(arena, Request(accident.before), Steps())
+    side_copy.restore(arena, Request(accident.before), Steps())
     yield arena
     side_copy.drop(arena)
 
@@ -114,9 +114,9 @@ class TestBeside:
 
     def test_table_comes_back(self, copy: Cluster) -> None:
         """Into the cluster that serves; a second time it is refused, and nothing changes."""
-        side_copy.take_back(copy, "public.patients")
+        side_copy.restore_table(copy, "public.patients")
         with pytest.raises(CitadelleError, match="already exists"):
-            side_copy.take_back(copy, "public.patients")
+            side_copy.restore_table(copy, "public.patients")
 
         with connect.connection(copy, "rw") as connection:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
@@ -130,7 +130,7 @@ class TestBeside:
 def test_moment_before_the_first_backup_is_refused(arena: Cluster) -> None:
     """Before anything is made, with the nearest."""
     with pytest.raises(CitadelleError, match="au plus près après"):
-        side_copy.bring(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
+        side_copy.restore(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
 
 
 def test_whole_cluster_goes_back(
@@ -159,7 +159,7 @@ def test_whole_cluster_goes_back(
     assert accident.wanted - {(int(client), int(sequence)) for client, sequence in rows} == set()
     assert len(Patroni(arena).members()) == len(arena.pg)
     assert status.observe(arena).problems() == []
-    assert in_place.former(arena) == list(arena.pg)
+    assert in_place.nodes_with_former_data(arena) == list(arena.pg)
     assert [strangers(arena, node) for node in arena.pg] == [""] * len(arena.pg)
 
 
@@ -178,11 +178,11 @@ def test_second_restoration_waits_for_the_first_s_data(arena: Cluster, accident:
 def test_interrupted_restoration_s_data_are_kept_too(arena: Cluster, accident: Accident) -> None:
     """Cut short once its primary served, it could not say any more that they are whole."""
     for node in arena.pg:
-        within(arena, node, f"mv {in_place.FORMER} {in_place.PENDING}")
+        run_on_node(arena, node, f"mv {in_place.FORMER} {in_place.PENDING}")
 
     with pytest.raises(CitadelleError, match=r"restore\.forget"):
         in_place.run(arena, Request(accident.before), lambda _: pytest.fail("asked"), Steps())
-    assert in_place.former(arena) == list(arena.pg)
+    assert in_place.nodes_with_former_data(arena) == list(arena.pg)
 
 
 def test_archives_go_on_after_it(arena: Cluster) -> None:
@@ -190,13 +190,13 @@ def test_archives_go_on_after_it(arena: Cluster) -> None:
     backups.flush(arena)
     in_place.forget_former(arena)
 
-    assert in_place.former(arena) == []
+    assert in_place.nodes_with_former_data(arena) == []
     assert unsaved(arena) == []
 
 
 def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
     """« We went back to yesterday, and need this morning »: it is found, as it was lived."""
-    side_copy.bring(arena, Request(accident.dropped), Steps())
+    side_copy.restore(arena, Request(accident.dropped), Steps())
     copy, database = side_copy.copy_of(arena), arena.settings.app_database
     try:
         gone = copy.sql("SELECT to_regclass('public.patients') IS NULL;", database)

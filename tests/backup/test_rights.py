@@ -24,7 +24,7 @@ def test_stolen_repository_shows_nothing(arena: Cluster) -> None:
     backups.flush(arena)
     backups.take(arena, "incr", lambda _: None)
     search = 'grep -rlaF "$1" "$2" | wc -l'
-    container = pgbackrest.jobs(arena.topology)
+    container = pgbackrest.jobs_container(arena.topology)
     primary = arena.topology.container(arena.pg[0])
 
     def found(where: str, place: str) -> int:
@@ -52,7 +52,7 @@ def test_stolen_pod_silences_no_state(arena: Cluster) -> None:
     try:
         assert pgbackrest.state(arena.topology)["backups"]
     finally:
-        pgbackrest.order(arena.topology, "repo-rm", rubbish)
+        pgbackrest.run(arena.topology, "repo-rm", rubbish)
 
 
 @pytest.mark.parametrize("node", ["pg1", "pg3"])

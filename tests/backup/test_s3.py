@@ -94,4 +94,4 @@ def test_ransomware(cluster, minio, tmp_path):
     assert {(entry.client, entry.sequence) for entry in entries} <= rows
     assert status.observe(cluster).problems() == []
     backups.verify(cluster, print)
-    assert not [*backups.damage(repository.observe(cluster.topology))]
+    assert not [*backups.damage_warnings(repository.observe(cluster.topology))]

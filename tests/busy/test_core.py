@@ -58,7 +58,9 @@ def test_reload_cuts_nobody(mixed, under_load):
     assert shown(cluster, "work_mem") == {"9MB"}
     assert "work_mem = 9MB" in said[0]
     assert [
-        p for c in cluster.topology.containers if (p := served_certificates.outdated(cluster, c))
+        p
+        for c in cluster.topology.containers
+        if (p := served_certificates.outdated_listener(cluster, c))
     ] == []
 
 
@@ -89,7 +91,7 @@ def test_point_in_time_restore(mixed):
         rw.execute("INSERT INTO stays VALUES (1001)")
         rw.execute("DROP TABLE stays")
     typed = f"{target.astimezone(ZoneInfo(cluster.settings.time_zone)):%Y-%m-%d %H:%M:%S}"
-    sentence = f"revenir au {repository.shown(target, cluster.settings)}\n"
+    sentence = f"revenir au {repository.format_time(target, cluster.settings)}\n"
 
     succeed(cluster, "restore", "--to", typed, stdin=sentence)
     succeed(cluster, "restore.forget", "--yes")

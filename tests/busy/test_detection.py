@@ -23,7 +23,7 @@ def test_lost_commit_and_missing_segment(mixed):
         segment = postgres.run_sql(cluster.topology, leader, backups.SWITCH).split()[-1]
         backups.flush(cluster)
         delete = ("find", "/var/lib/pgbackrest/archive", "-name", f"{segment}-*", "-delete")
-        engine.execute(pgbackrest.jobs(cluster.topology), *delete)
+        engine.execute(pgbackrest.jobs_container(cluster.topology), *delete)
     backups.take(cluster, "incr", lambda _: None)
 
     lost, gap = running.report.problems()
@@ -40,9 +40,9 @@ def test_replica_that_replays_nothing(mixed, monkeypatch):
         backups.flush(cluster)
         with monkeypatch.context() as impatient:
             impatient.setattr(mixed_verdict, "STALLED_SECONDS", 2)
-            (problem,) = mixed_verdict.replication(cluster)
+            (problem,) = mixed_verdict.replication_problems(cluster)
     finally:
         engine.cli.docker("unpause", cluster.topology.container(node))
 
     assert f"dernier état : {node} " in problem
-    assert mixed_verdict.replication(cluster) == []
+    assert mixed_verdict.replication_problems(cluster) == []

@@ -12,7 +12,7 @@ from citadelle.databases import accounts
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import passwords
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.model.topology.roles import UID, Role
 from tests.confined import Confined, labels
 from tests.probes import minted
@@ -75,7 +75,7 @@ def running(cluster: Cluster) -> Iterator[Plain]:
 def _started(cluster: Cluster, plain: Plain) -> Plain:
     """Give the server a certificate of the authority that applications know, and start it."""
     s = cluster.settings
-    spec = Certificate("server", "plain", "plain", (), (plain.address,), True, False, "", "")
+    spec = CertificateSpec("server", "plain", "plain", (), (plain.address,), True, False, "", "")
     pair = minted.issued(cluster.home, spec)
     authority = minted.authority(cluster.home, "server").certificate
     plain.put("server.pem", minted.pem(pair))

@@ -34,7 +34,9 @@ def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
 
     @cache
     def of(driver: Driver) -> dict[str, dict[str, str]]:
-        image = "" if driver == PSYCOPG else image_build.apart(cluster.settings, PROGRAMS)
+        image = (
+            "" if driver == PSYCOPG else image_build.build_standalone(cluster.settings, PROGRAMS)
+        )
         with ThreadPoolExecutor(len(places)) as pool:
             done = pool.map(lambda place: work(cluster, driver, place, image), places.values())
             return dict(zip(places, done, strict=True))

@@ -44,7 +44,7 @@ def described(described, disk):
     """Before the release's first `up`."""
     home, disks = described.home, {"disks": {"data": str(disk), "wal": str(disk)}}
     home.databases.write_text(FILE)
-    home.machines.write_text(inventory.fill(home.machines.read_text(), {"pg1": disks}))
+    home.machines.write_text(inventory.fill_example(home.machines.read_text(), {"pg1": disks}))
     return described
 
 

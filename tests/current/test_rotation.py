@@ -64,13 +64,13 @@ def rotated(arena: Cluster) -> Rotated:
     secrets, authorities = arena.settings.secrets(), pki.authorities(arena.home)
     identity, start = pki.fingerprint(arena.home), datetime.now(UTC)
     with pytest.MonkeyPatch.context() as whole, served(arena, LIFETIME_SECONDS) as seen:
-        whole.setattr(rotation, "OUTSIDE", {})
+        whole.setattr(rotation, "EXTERNAL_PLANES", {})
         for module, step in CUTS:
             with pytest.MonkeyPatch.context() as cut:
                 cut.setattr(module, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):
-                    rotation.passwords(arena, OperationContext(arena))
-        rotation.everything(arena, OperationContext(arena))
+                    rotation.rotate_passwords(arena, OperationContext(arena))
+        rotation.rotate_everything(arena, OperationContext(arena))
     writers, readers = (load.result for load in seen)
     return Rotated(start, secrets, authorities, identity, writers, readers)
 
@@ -86,7 +86,7 @@ def test_every_password_is_new(arena: Cluster, rotated: Rotated) -> None:
     after = Cluster.load(arena.home).settings.secrets()
 
     assert {n for n in rotation.PASSWORDS if after[n] == rotated.secrets[n]} == set()
-    assert not rotation._obeys(Patroni(arena), arena.pg[0])  # the old password
+    assert not rotation._patroni_accepts_password(Patroni(arena), arena.pg[0])  # the old password
     with pytest.raises(EtcdError):
         Etcd(arena).login("root", rotated.secrets["ETCD_ROOT_PASSWORD"].reveal())
 

@@ -121,7 +121,9 @@ def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[objec
     run = partial(postgres.run_sql, cluster.topology, str(Patroni(cluster).leader()))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(collations, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
-        indexes, others = reindex.run(lambda sql, name: run(sql, database=name), print)
+        indexes, others = reindex.reindex_and_analyze(
+            lambda sql, name: run(sql, database=name), print
+        )
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE pieges")
 
@@ -139,10 +141,10 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
     with pytest.MonkeyPatch.context() as cut:
         cut.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
-            upgrade.back(cluster, Steps())
+            upgrade.roll_back(cluster, Steps())
     with pytest.raises(CitadelleError, match="invoke upgrade --back"):
         bootstrap.up(Cluster.load(arena.home))
-    upgrade.back(Cluster.load(arena.home), Steps())
+    upgrade.roll_back(Cluster.load(arena.home), Steps())
 
     after = Cluster.load(arena.home)
     assert read(arena) == filled

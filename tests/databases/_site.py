@@ -18,7 +18,7 @@ class Site:
 
     def __init__(self, home):
         self.home, self.cluster, self.passwords = home, Cluster.load(home), {}
-        self.before = declared.look(self.cluster.topology, self.leader)
+        self.before = declared.observe(self.cluster.topology, self.leader)
 
     @property
     def leader(self):
@@ -51,8 +51,8 @@ class Site:
     def parameters(self, database, role, service="rw"):
         """Those of libpq; a role gets its password at its first use."""
         if role not in self.passwords:
-            self.passwords[role] = env.draw()
-            accounts.give_password(self.cluster.topology, self.leader, role, self.passwords[role])
+            self.passwords[role] = env.generate_secret()
+            accounts.set_password(self.cluster.topology, self.leader, role, self.passwords[role])
         name = quoting.entry(database, SUFFIXES[service]) if service in SUFFIXES else database
         account = {"dbname": name, "user": role, "password": self.passwords[role]}
         return connect.parameters(self.cluster, service) | account | {"client_encoding": "UTF8"}
@@ -69,7 +69,7 @@ class Site:
         """Leave the cluster as it was found."""
         self.apply("")
         self.home.databases.unlink()
-        now = declared.look(self.cluster.topology, self.leader)
+        now = declared.observe(self.cluster.topology, self.leader)
         for name in now.databases.keys() - self.before.databases.keys():
             self.sql(f"DROP DATABASE {quoting.identifier(name)} WITH (FORCE);")
         roles = ", ".join(map(quoting.identifier, now.roles.keys() - self.before.roles.keys()))

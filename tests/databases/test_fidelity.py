@@ -205,7 +205,7 @@ def test_an_empty_limit_opens_nothing(site):
 
     site.apply(blank.replace("networks:", ""))
     site.apply(blank)
-    assert not people.LIMITS.check(site.cluster).ok
+    assert not people.ROLE_LIMITS_CONTROL.check(site.cluster).ok
 
 
 def test_scripts_read_json(site):

@@ -53,7 +53,7 @@ def working(site, clients, order):
 
 def held(site):
     """Return the connections to PostgreSQL of each database, at the pooler that clients use."""
-    with pgbouncer.opened(site.cluster, site.cluster.pgbouncer[0]) as console:
+    with pgbouncer.closing_console(site.cluster, site.cluster.pgbouncer[0]) as console:
         rows = pgbouncer.pools(console)
     return {
         r["database"]: int(r["sv_active"]) + int(r["sv_idle"]) for r in rows if r["user"] == "tous"
@@ -87,7 +87,7 @@ def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
 
 def test_sessions_share_what_postgresql_has(site):
     """Three pools of 30 work; a fourth gets the rest, the others still enter, and it is said."""
-    shared = pools.session_room(site.cluster.topology).shared
+    shared = pools.session_capacity(site.cluster.topology).shared
     with ExitStack() as stack:
         for name in NAMES[:4]:
             for _ in range(30):

@@ -48,7 +48,7 @@ def sql(arena, text, database="postgres"):
 
 def state(arena):
     """Return PostgreSQL's databases and roles, and the declared databases."""
-    found = declared.look(arena.topology, Patroni(arena).require_leader())
+    found = declared.observe(arena.topology, Patroni(arena).require_leader())
     return {*found.databases}, {*found.roles}, {*Cluster.load(arena.home).settings.databases}
 
 
@@ -243,7 +243,7 @@ def test_a_drop_that_was_killed_is_finished(arena):
     done(arena, "db.add", "coupee")
     done(arena, "db.password", "coupee", "--second")
     cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
-    dropping.begin(cluster.topology, leader, dropping.look(cluster.topology, leader, "coupee"))
+    dropping.begin(cluster.topology, leader, dropping.plan_drop(cluster.topology, leader, "coupee"))
     declared.ensure(catalog_edit.remove(cluster, "coupee").topology, leader)
     sql(arena, "DROP DATABASE coupee WITH (FORCE);")
 

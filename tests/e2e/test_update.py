@@ -11,7 +11,7 @@ from testinfra.host import Host
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import images, packages
-from citadelle.deploy.packages import Newer, Package
+from citadelle.deploy.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from tests.conftest import Containers
 
@@ -42,16 +42,16 @@ def judge(cluster: Cluster) -> Iterator[str]:
 
 def test_correction_is_seen(judge: str) -> None:
     """The later version, where it comes from, and nothing about what has none."""
-    found = packages.newer(judge, [OPENSSL, CURL])
+    found = packages.find_updates(judge, [OPENSSL, CURL])
 
-    assert found == {Newer("openssl", OPENSSL.version, LATER, security=True)}
+    assert found == {Update("openssl", OPENSSL.version, LATER, security=True)}
 
 
 def test_latest_version_is_silent(judge: str) -> None:
     """After the update."""
     held = Package("deb", "openssl", LATER, "amd64", "openssl")
 
-    assert packages.newer(judge, [held, CURL]) == set()
+    assert packages.find_updates(judge, [held, CURL]) == set()
 
 
 def test_missing_archive_is_no_good_news(judge: str) -> None:
@@ -61,7 +61,7 @@ def test_missing_archive_is_no_good_news(judge: str) -> None:
     engine.cli.docker("build", f"--tag={name}", "-", stdin=text.encode())
     try:
         with pytest.raises(CitadelleError, match="n'ont pas répondu"):
-            packages.newer(name, [OPENSSL])
+            packages.find_updates(name, [OPENSSL])
     finally:
         engine.cli.docker("image", "rm", name)
 

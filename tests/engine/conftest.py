@@ -22,7 +22,7 @@ def sender() -> Iterator[Cluster]:
     if os.geteuid() != 0:
         pytest.exit("Le second moteur demande root (espaces de noms).", returncode=2)
     found = sandbox.prepare(PURPOSE)
-    minisign.own(KEY)
+    minisign.load_or_create(KEY)
     shutil.rmtree(DIST, ignore_errors=True)
     DIST.mkdir()
     yield found

@@ -17,7 +17,7 @@ from tests.engine import _bundles, _testing
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
 from tests.machine import Machine
 
-VERIFIED = f"{TARGET}/{bundled.CARRIED.name}"
+VERIFIED = f"{TARGET}/{bundled.VERIFIED_FILE.name}"
 
 
 def run(machine: Machine, image: str, *argv: str) -> str:
@@ -30,7 +30,7 @@ def test_image_is_known_again(sender: Cluster, machine: Machine, installed: str)
     """What decides whether a machine must be sent an image is the same in both stores."""
     here = images.name(sender.topology, "pod")
     form = "--format=[{{json .RootFS.Layers}}, {{json .Config.Labels}}]"
-    there = said(machine, "docker", "image", "inspect", form, images.shipped("pod"))
+    there = said(machine, "docker", "image", "inspect", form, images.bundle_name("pod"))
     layers, labels = json.loads(there)
 
     assert shipping.contents(HERE, [here]) == {here: (tuple(layers), labels)}
@@ -46,7 +46,7 @@ def test_installed_again_changes_no_image(machine: Machine, installed: str) -> N
 def test_replaced_image_stays_for_its_containers(machine: Machine, installed: str) -> None:
     """A later bundle brings another image under the same name; commands still use the first."""
     listed = ("docker", "image", "ls", "--no-trunc", "--format={{.ID}}")
-    first, name = said(machine, *listed, "citadelle/pod"), images.shipped("pod")
+    first, name = said(machine, *listed, "citadelle/pod"), images.bundle_name("pod")
     _bundles.build(machine, name, f"FROM {name}\nLABEL fr.citadelle.essai=1")
     noted = json.loads(said(machine, "cat", VERIFIED)) | {name: said(machine, *listed, name)}
     said(machine, "sh", "-c", 'printf %s "$1" > "$2"', "sh", json.dumps(noted), VERIFIED)
@@ -62,8 +62,8 @@ def returned(sender: Cluster, machine: Machine, installed: str) -> str:
     for stage in images.STAGES:
         more = "\nUSER 0\nRUN echo retour > /retour" if stage == "pod" else ""
         name = images.name(sender.topology, stage)
-        _bundles.build(machine, name, f"FROM {images.shipped(stage)}{more}")
-    said(machine, "docker", "tag", images.shipped("base"), debian.base_image(sender.settings))
+        _bundles.build(machine, name, f"FROM {images.bundle_name(stage)}{more}")
+    said(machine, "docker", "tag", images.bundle_name("base"), debian.base_image(sender.settings))
     return _bundles.export(sender, "retour", machine)
 
 
@@ -85,4 +85,4 @@ def test_bundle_of_containerd_s_store_installs(returned: str, empty: Machine) ->
     _bundles.install(empty, returned)
 
     assert len(json.loads(said(empty, "cat", VERIFIED))) == len(images.STAGES) + 1
-    assert run(empty, images.shipped("pod"), "cat", "/retour") == "retour"
+    assert run(empty, images.bundle_name("pod"), "cat", "/retour") == "retour"

@@ -96,7 +96,7 @@ def test_its_bundle_installs_on_docker(sender, server):
     """Under the names that Docker looks for."""
     names = {stage: images.name(sender.topology, stage) for stage in images.STAGES}
     for stage, name in (names | {"base": debian.base_image(sender.settings)}).items():
-        server.sh(f"podman tag {images.shipped(stage)} {name}")
+        server.sh(f"podman tag {images.bundle_name(stage)} {name}")
     bundle = _bundles.export(sender, "podman", server, tunnel.PODMAN)
     receiver = Machine(DIST, STATE / "de-podman")
     try:

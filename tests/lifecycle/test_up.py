@@ -71,10 +71,10 @@ def interrupt(home: Home, step: str) -> int:
 
 def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
     """The next one does not take the missing members of etcd for newcomers."""
-    bootstrap.have_images(cluster, Steps())
+    bootstrap.ensure_images(cluster, Steps())
     compose.write(cluster)
     engine.cli.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
-    assert preflight.with_data(cluster) == {"etcd1"}
+    assert preflight.nodes_with_data(cluster) == {"etcd1"}
     assert interrupt(cluster.home, "Livraison") == 128 + signal.SIGINT
 
 
@@ -121,7 +121,7 @@ def test_every_port_changed_at_once(cluster: Cluster) -> None:
 def test_password_changed(cluster: Cluster) -> None:
     """A new application password in .env and `up`: the new one opens, the old one does not."""
     env_file, old = cluster.home.env_file, cluster.settings.app_password.reveal()
-    env_file.write_text(env_file.read_text().replace(old, env.draw()))
+    env_file.write_text(env_file.read_text().replace(old, env.generate_secret()))
     up(cluster.home)
     connect.round_trip(Cluster.load(cluster.home))
     with pytest.raises(Exception, match="password authentication failed"):
@@ -246,7 +246,7 @@ def test_pooler_with_a_closed_port_is_named(cluster: Cluster) -> None:
     """What a `roll` killed while clients leave would leave: all containers are healthy."""
     with (
         connect.connection(cluster, "pooled"),
-        pgbouncer.opened(cluster, "pgbouncer1") as console,
+        pgbouncer.closing_console(cluster, "pgbouncer1") as console,
     ):
         pgbouncer.close_port(console)
         closed = status.observe(cluster)

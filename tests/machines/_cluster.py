@@ -102,7 +102,7 @@ def install(lab: Laboratory, *names: str) -> None:
     for name in names:
         lab.hosts[name].sh(f"usermod -aG docker {ACCOUNT}")
         tunnel.close(lab.machine(name))
-    prepare.install(sudo.obtain(map(lab.machine, names), lambda _: PASSWORD), Steps())
+    prepare.install(sudo.obtain_sudo(map(lab.machine, names), lambda _: PASSWORD), Steps())
 
 
 def reinstall(lab: Laboratory, name: str) -> None:

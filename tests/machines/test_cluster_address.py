@@ -18,7 +18,7 @@ import psycopg
 import pytest
 
 from citadelle.apply.nodes import etcd_leader
-from citadelle.audit.controls.vip import CONTROLS
+from citadelle.audit.controls.vip import VIP_CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
@@ -180,7 +180,7 @@ def test_audit(served: Cluster) -> None:
     read = ("cat", "/etc/citadelle/nftables.conf")
     rules = engine.cli.docker("exec", f"--user={UID[Role.VIP]}", keepalived, *read)
     engine.execute(keepalived, "nft", f"insert rule ip {table} entree tcp dport 22 accept")
-    found = CONTROLS[0].check(fresh(served))
+    found = VIP_CONTROLS[0].check(fresh(served))
     engine.execute(keepalived, "nft", "--file", "-", stdin=rules.encode())
 
     assert (found.ok, found.seen) == (False, "haproxy1 : règle en trop : tcp dport 22 accept")
@@ -213,7 +213,7 @@ def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -
 def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) -> None:
     """The client writes again in time, under its own address; srv1 has the primary too."""
     primary(served, "pg1")
-    etcd_leader.lead(served, "etcd2")
+    etcd_leader.transfer_leadership(served, "etcd2")
     wait_until(
         lambda: None if status.observe(served).failover_candidates else "personne ne surveille pg1",
         "Un successeur",

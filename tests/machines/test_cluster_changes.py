@@ -92,7 +92,7 @@ def test_late_disk(lab, cluster, node, rank):
     )
     host.sh(f"{host.engine} stop {cluster.name}-{node}-log")
     host.reboot()
-    run.let_pass(LATE_SECONDS, "Disque absent")
+    run.wait_for_seconds(LATE_SECONDS, "Disque absent")
     assert f"{cluster.name}-{node}" not in host.sh(running).split()
 
     host.sh(mount)

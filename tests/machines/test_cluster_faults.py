@@ -48,7 +48,7 @@ def test_parted_machines(lab: Laboratory, cluster: Cluster, chief: str) -> None:
     Nobody takes over either, unless the primary's machine also loses etcd's leader that way.
     """
     primary(cluster, "pg1")
-    etcd_leader.lead(cluster, chief)
+    etcd_leader.transfer_leadership(cluster, chief)
     one, other = lab.hosts["srv1"], lab.hosts["srv2"]
     route = ("blackhole", f"{other.address}/32")
     with running(cluster, LoadPlan(threads=4, path="pooled", pause_seconds=0.05)) as load:
@@ -69,7 +69,7 @@ def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
     With etcd's leader elsewhere, where every command leaves it.
     """
     primary(cluster, "pg2")
-    etcd_leader.lead(cluster, "etcd1")
+    etcd_leader.transfer_leadership(cluster, "etcd1")
     wait_until(
         lambda: (
             None if status.observe(cluster).failover_candidates else "personne ne surveille pg2"
@@ -127,7 +127,7 @@ def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
     def refused() -> str | None:
         """Patroni takes a while to forget who died."""
         try:
-            return None if join.joining(replaced) else "un « up » ordinaire"
+            return None if join.joining_nodes(replaced) else "un « up » ordinaire"
         except CitadelleError as error:
             return str(error)
 
@@ -160,7 +160,7 @@ def test_preferred_datacentre_comes_back(lab: Laboratory, remote_alone: Cluster)
         failback.run(remote_alone, Steps(), lambda sentence: sentence)
     for name in ("srv1", "srv2"):
         lab.hosts[name].boot()
-    sentence = failback.sentence(failback.under_way(remote_alone.home))
+    sentence = failback.confirmation_phrase(failback.require_takeover(remote_alone.home))
     invoke(remote_alone, "dr.failback", "--confirm", sentence)
 
     assert problems(remote_alone) is None

@@ -24,7 +24,7 @@ def test_stream_is_whole(cluster, node, way):
     received = bytearray()
 
     def read():
-        with pipes.through("cat", line, lambda entry: entry.write(CONTENT)) as lines:
+        with pipes.pipe_through("cat", line, lambda entry: entry.write(CONTENT)) as lines:
             for number, one in enumerate(lines):
                 received.extend(one)
                 time.sleep(0 if number % 1000 else 0.05)

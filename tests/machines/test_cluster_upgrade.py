@@ -13,7 +13,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import upgrade_state
 from citadelle.recovery.upgrade import upgrade
-from citadelle.recovery.upgrade.pg_upgrade import Files
+from citadelle.recovery.upgrade.pg_upgrade import DataDirectory
 from tests.current.test_upgrade import AS_BEFORE
 from tests.machines._cluster import BACK_SECONDS, primary, problems
 from tests.machines._laboratory import Laboratory
@@ -39,24 +39,24 @@ def test_forth_and_back(old: Cluster) -> None:
     upgrade.run(old, "18", Steps())
     new = Cluster.load(old.home)
     assert Patroni(new).major() == "18"
-    upgrade.back(new, Steps())
+    upgrade.roll_back(new, Steps())
 
     assert (Patroni(old).major(), problems(old)) == ("17", None)
 
 
 def test_power_cut(lab: Laboratory, old: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of the primary's machine, at work: the replica that was kept serves within a minute."""
-    work = Files.upgrade
+    work = DataDirectory.upgrade
 
-    def cut(files: Files, before: str, after: str) -> None:
+    def cut(files: DataDirectory, before: str, after: str) -> None:
         lab.hosts["srv1"].cut_power()
         work(files, before, after)
 
-    monkeypatch.setattr(Files, "upgrade", cut)
+    monkeypatch.setattr(DataDirectory, "upgrade", cut)
     with pytest.raises(CitadelleError, match="PostgreSQL 17 sert sur pg2"):
         upgrade.run(old, "18", Steps())
     connect.write(old, "rw")
 
     lab.hosts["srv1"].boot()
-    upgrade.back(old, Steps())
+    upgrade.roll_back(old, Steps())
     wait_until(lambda: problems(old), "srv1 de retour", BACK_SECONDS)

@@ -36,4 +36,4 @@ def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) 
 
 
 def _running(cluster: Cluster) -> containers.Found:
-    return containers.look(cluster)[0]
+    return containers.observe(cluster)[0]

@@ -82,12 +82,12 @@ def test_unknown_key(lab: Laboratory) -> None:
 def test_one_operator_at_a_time(machines: list[Machine]) -> None:
     """Whoever comes second is told who the first is; nothing is left to undo afterwards."""
     with (
-        operator_lock.taken(machines, "roll"),
+        operator_lock.acquire(machines, "roll"),
         pytest.raises(CitadelleError, match=r"« invoke roll », \w+ sur .*, depuis"),
-        operator_lock.taken(machines, "up"),
+        operator_lock.acquire(machines, "up"),
     ):
         pass
-    with operator_lock.taken(machines, "up"):
+    with operator_lock.acquire(machines, "up"):
         pass
 
 
@@ -122,7 +122,7 @@ def test_server_without_python(lab, machines):
     host.sh("mv /usr/bin/python3.13 /usr/bin/hidden")
     try:
         tunnel.close(machine)
-        assert "installe Python 3" in next(survey.problems(survey.look(machine)))
+        assert "installe Python 3" in next(survey.problems(survey.inspect(machine)))
 
         host.sh(f"printf 'DisableForwarding no\\nAllowTcpForwarding local\\n' > {allowed}")
         host.sh("systemctl restart ssh")

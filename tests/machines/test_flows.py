@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from citadelle.machines import matrix, reach
-from citadelle.model.network.firewall import Entrance
+from citadelle.model.network.firewall import OpenPort
 from citadelle.model.topology.machine import Machine
 from tests.machines._laboratory import Laboratory
 
@@ -15,12 +15,12 @@ PORT = 12379
 def test_firewalld(lab: Laboratory, machines: list[Machine]) -> None:
     """Who is not named is dropped."""
     target, friend, stranger = machines[:3]
-    listener = Entrance(target, PORT, "etcd1", (friend, stranger), "mTLS")
-    assert reach.closed([listener], {target: {PORT}}) == []
+    listener = OpenPort(target, PORT, "etcd1", (friend, stranger), "mTLS")
+    assert reach.blocked_flows([listener], {target: {PORT}}) == []
 
     host = lab.hosts[target.name]
     host.sh(matrix.firewalld([dataclasses.replace(listener, sources=(friend,))]))
     try:
-        assert reach.closed([listener], {target: {PORT}}) == [(stranger, listener)]
+        assert reach.blocked_flows([listener], {target: {PORT}}) == [(stranger, listener)]
     finally:
         host.sh("rm /etc/firewalld/direct.xml; firewall-cmd --reload")

@@ -18,11 +18,11 @@ def test_account_without_rights(lab, machines):
     first, host = machines[0], lab.hosts[machines[0].name]
     host.sh(f"gpasswd --delete {ACCOUNT} docker")
     tunnel.close(first)
-    said = [one.partition(" :")[0] for one in survey.problems(survey.look(first))]
+    said = [one.partition(" :")[0] for one in survey.problems(survey.inspect(first))]
     host.sh(f"usermod -aG docker {ACCOUNT}")
 
     assert said == [f"« {ACCOUNT} » n'a pas accès à Podman"]
-    assert [*survey.problems(survey.look(first))] == []
+    assert [*survey.problems(survey.inspect(first))] == []
 
 
 def test_stopped_engine(lab, machines):
@@ -33,7 +33,7 @@ def test_stopped_engine(lab, machines):
     assert [*plans] == [machine]
     assert "démarrage du démon" in plans[machine]
 
-    prepare.install(sudo.obtain(plans, lambda _: PASSWORD), Steps())
+    prepare.install(sudo.obtain_sudo(plans, lambda _: PASSWORD), Steps())
 
     assert engine.cli.docker("version", on=machine)
     journal = host.sh("journalctl --identifier=sudo")
@@ -59,9 +59,9 @@ def test_sudo(lab, machines, rule, typed, refusal):
     try:
         if refusal:
             with pytest.raises(CitadelleError, match=refusal):
-                sudo.obtain([machine], lambda _: typed)
+                sudo.obtain_sudo([machine], lambda _: typed)
         else:
-            assert sudo.obtain([machine], lambda _: typed)[machine].run("id -un") == "root"
+            assert sudo.obtain_sudo([machine], lambda _: typed)[machine].run("id -un") == "root"
     finally:
         host.sh("rm /etc/sudoers.d/zz")
 
@@ -74,8 +74,8 @@ def test_other_engine_only_without_data(lab, machines):
     volume = LocatedName("essai_data-pg9", machine)
     for name in ("Podman", "Docker"):
         asked = replace(machine, engine=name.lower())
-        roots = sudo.obtain([asked], lambda _: PASSWORD)
-        assert f"engine: {asked.engine}" in " ".join(survey.problems(survey.look(asked)))
+        roots = sudo.obtain_sudo([asked], lambda _: PASSWORD)
+        assert f"engine: {asked.engine}" in " ".join(survey.problems(survey.inspect(asked)))
         engine.volumes.create(volume, {"cluster": "essai"})
         with pytest.raises(CitadelleError, match="a ici des données"):
             prepare.install(roots, Steps())
@@ -85,4 +85,4 @@ def test_other_engine_only_without_data(lab, machines):
 
         tunnel.close(machine)
         assert engine.system.info(machine).product == name
-        assert [*survey.problems(survey.look(asked))] == []
+        assert [*survey.problems(survey.inspect(asked))] == []

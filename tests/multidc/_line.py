@@ -151,5 +151,5 @@ class Ends:
 
     def _beside(self, node: str) -> Confined:
         """Return a container in a machine's network."""
-        network = f"container:{namespace.holder(self.topology, node)}"
+        network = f"container:{namespace.owner(self.topology, node)}"
         return Confined(images.name(self.topology, "tools"), network)

@@ -49,7 +49,7 @@ def open_many(arena: Cluster, pooler: str) -> None:
 
 def reconnect(arena: Cluster, pooler: str) -> None:
     """Have a pooler close its connections to PostgreSQL: what it has is what it opens now."""
-    with pgbouncer.opened(arena, pooler) as console:
+    with pgbouncer.closing_console(arena, pooler) as console:
         console.execute(b"RECONNECT")
 
 

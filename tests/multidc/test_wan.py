@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace
 from citadelle.lab.wan import lab, line
 from citadelle.lab.wan.link import Link
-from citadelle.lab.wan.state import CUT, Placed, State
+from citadelle.lab.wan.state import CUT, Impairment, LinkState
 from citadelle.model.cluster import Cluster
 from tests.laboratory import HAPROXY, PG
 from tests.multidc._line import CONNECT_SECONDS, Ends, Measured
@@ -55,20 +55,20 @@ class Seen:
 
     between: dict[tuple[str, str], Measured]
     from_host: float
-    placed: Placed
-    state: State
+    impairment: Impairment
+    state: LinkState
 
 
 @pytest.fixture(scope="module")
 def slow(arena: Cluster, ends: Ends, before: Measured) -> Seen:
     """Slow the line down and look at it from everywhere."""
-    placed = lab.slow(arena, SLOW)
+    impairment = lab.slow(arena, SLOW)
     between = {
         pair: ends.measure(*pair, connections=CONNECTIONS, datagrams=DATAGRAMS)
         for pair in (*FAR, NEAR)
     }
     state = lab.observe(arena)
-    return Seen(between, ends.from_host("pg3"), placed, state)
+    return Seen(between, ends.from_host("pg3"), impairment, state)
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +119,7 @@ def test_host_is_untouched(slow: Seen) -> None:
 
 def test_says_what_is_in_place(slow: Seen) -> None:
     """On every machine, read back from its namespace."""
-    assert slow.state.placed == slow.placed
+    assert slow.state.impairment == slow.impairment
     assert slow.state.problems() == []
 
 
@@ -162,7 +162,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
     assert "pg3" in lab.off(arena)
     assert lab.off(arena) == []
     image = namespace.image(arena.topology)
-    rules = namespace.run(namespace.holder(arena.topology, "pg3"), image, "nft", "list", "ruleset")
+    rules = namespace.run(namespace.owner(arena.topology, "pg3"), image, "nft", "list", "ruleset")
 
     assert "citadelle_wan" not in rules
     assert "mangle" not in rules
@@ -171,7 +171,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
 
 def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
     """A command killed between a line and its rules leaves a container: it goes too."""
-    line.launch(arena, "pg3", SLOW)
+    line.start_container(arena, "pg3", SLOW)
 
     assert lab.off(arena) == ["pg3"]
     assert line.nodes(arena) == set()

@@ -28,7 +28,7 @@ def _leader(client):
 @pytest.mark.slow
 def test_only_elections_are_counted(arena: Cluster) -> None:
     """A remote member that loses its leader and finds it again saw none; a new leader is one."""
-    client, before = etcd.as_root(arena), steady.terms(arena)
+    client, before = etcd.as_root(arena), steady.raft_terms(arena)
     try:
         lab.cut(arena)
         wait_until(
@@ -41,13 +41,13 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
     finally:
         lab.off(arena)
     etcd.wait_quorum(arena)
-    assert steady.terms(arena) == before
+    assert steady.raft_terms(arena) == before
 
     first = _leader(client)
     other = "etcd2" if first == "etcd1" else "etcd1"
     client.move_leader(first, other)
     etcd.wait_quorum(arena)
-    after = steady.terms(arena)
+    after = steady.raft_terms(arena)
     client.move_leader(other, first)
     etcd.wait_quorum(arena)
 

@@ -50,7 +50,7 @@ def bundle() -> Iterator[Bundle]:
         pytest.exit(
             "La machine isolée demande root (espaces de noms, second moteur).", returncode=2
         )
-    signer, _ = minisign.own(STATE / "essai.key")
+    signer, _ = minisign.load_or_create(STATE / "essai.key")
     home = sandbox.prepare(PURPOSE).home
     dist = STATE / "dist"
     shutil.rmtree(dist, ignore_errors=True)  # the bundle of a run that was cut short

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.deploy.bundled import CARRIED
+from citadelle.deploy.bundled import VERIFIED_FILE
 from citadelle.deploy.images import STAGES
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
@@ -154,7 +154,7 @@ def test_power_cut(machine: Machine, running: str) -> None:
 @pytest.fixture
 def later(machine: Machine, running: str) -> str:
     """Images of a later edition, as the next bundle brings them, one package newer than here."""
-    verified = f"{TARGET}/{CARRIED.name}"
+    verified = f"{TARGET}/{VERIFIED_FILE.name}"
     noted = {}
     for name in json.loads(machine.run("cat", verified).stdout):
         repository, _, tag = name.rpartition(":")
@@ -207,7 +207,7 @@ def test_image_that_nobody_has_verified(machine: Machine, other: str) -> None:
 @pytest.fixture
 def refreshed(machine: Machine, other: str) -> Iterator[None]:
     """The same, noted by airgap-install as the image of a later bundle."""
-    noted = f"{TARGET}/{CARRIED.name}"
+    noted = f"{TARGET}/{VERIFIED_FILE.name}"
     change = f"sed -i.avant '/pod:/s/sha256:[0-9a-f]*/{other}/' {noted}"
     assert machine.run("sh", "-c", change).returncode == 0
     yield

@@ -186,7 +186,11 @@ def test_promote(lab, site, application):
 def test_failback(lab, site, application):
     """Its servers boot with what they had; it waits for their disks."""
     lab.boot("srv1", "srv2")
-    task = ("dr.failback", "--confirm", failback.sentence(failback.under_way(site.home)))
+    task = (
+        "dr.failback",
+        "--confirm",
+        failback.confirmation_phrase(failback.require_takeover(site.home)),
+    )
     lab.hosts["srv2"].sh("mount -t tmpfs vide /var/lib/disks")
     assert "Rien n'a été changé" in site.task(*task, code=2)
     lab.hosts["srv2"].sh("umount /var/lib/disks")

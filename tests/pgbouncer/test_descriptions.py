@@ -55,7 +55,7 @@ def migrate(request, cluster, pooler, admin):
     def run(order):
         assert not admin.query(order).error
         if request.param == "new connection":
-            with pgbouncer.opened(cluster, pooler) as console:
+            with pgbouncer.closing_console(cluster, pooler) as console:
                 for suffix in ("", "_ro"):
                     console.execute(f"RECONNECT {cluster.settings.app_database}{suffix}")
 

@@ -154,7 +154,7 @@ def _deallocate(client: psycopg.Connection[Any]) -> bytes | None:
 def test_sessions_have_their_own_places(enter: Connect, topology: Topology) -> None:
     """One more waits for a place, and gets it; who shares connections does not wait."""
     with contextlib.ExitStack() as stack:
-        places = range(pools.session_room(topology).ceiling)
+        places = range(pools.session_capacity(topology).ceiling)
         holders = [stack.enter_context(enter("pooled_session")) for _ in places]
         assert len({one(holder, PID) for holder in holders}) == len(holders)
         late = stack.enter_context(contextlib.closing(enter("pooled_session"))).pgconn

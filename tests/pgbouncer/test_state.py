@@ -104,7 +104,9 @@ def test_application_is_named_and_the_log_spared(cluster, enter, leader):
         client.execute(f"DO $$ BEGIN RAISE LOG '{end}'; END $$")
     logs.wait(cluster.topology, [leader], start, end)
     s = cluster.settings
-    [row] = (row for row in pooling.needs(cluster) if row["application"] == "citadelle-tests")
+    [row] = (
+        row for row in pooling.session_needs(cluster) if row["application"] == "citadelle-tests"
+    )
 
     assert len(warnings) == 20
     assert (

@@ -21,7 +21,7 @@ def since(topology: Topology, container: str, start: datetime) -> list[str]:
     """
     options = ["--no-color", "--no-log-prefix", "--since", start.isoformat()]
     argv = ["compose", "--project-name", topology.settings.cluster_name]
-    said = engine.cli.docker(*argv, "logs", *options, *show.writers(container))
+    said = engine.cli.docker(*argv, "logs", *options, *show.log_containers(container))
     return [show.log_line(line) for line in said.split("\n")]
 
 

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from citadelle.base.workspace import Home
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import policy, store
 from citadelle.pki.policy import Pair, Validity
 from tests.probes import tls
@@ -22,9 +22,9 @@ from tests.probes import tls
 
 def client(
     plane: str, common_name: str, dns: tuple[str, ...] = ("probe",), *, server: bool = False
-) -> Certificate:
+) -> CertificateSpec:
     """Return what a client's certificate of no component says; a server's too, if asked."""
-    return Certificate(plane, "probe", common_name, dns, (), server, True, "", "")
+    return CertificateSpec(plane, "probe", common_name, dns, (), server, True, "", "")
 
 
 def authority(home: Home, plane: str) -> Pair:
@@ -34,13 +34,13 @@ def authority(home: Home, plane: str) -> Pair:
     return found
 
 
-def leaf(spec: Certificate, issuer: Pair, validity: Validity | None = None) -> Pair:
+def leaf(spec: CertificateSpec, issuer: Pair, validity: Validity | None = None) -> Pair:
     """Return a certificate and its key, valid today unless said otherwise."""
     validity = validity or Validity.of(datetime.now(UTC), days=1)
     return policy.new_leaf(spec, issuer, validity, x509.random_serial_number())
 
 
-def issued(home: Home, spec: Certificate) -> Pair:
+def issued(home: Home, spec: CertificateSpec) -> Pair:
     """Return a certificate by its own plane's authority, and its key."""
     return leaf(spec, authority(home, spec.plane))
 

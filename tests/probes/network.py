@@ -34,11 +34,11 @@ asyncio.run(main())
 """
 
 
-def reached(topology: Topology, container: str, places: Iterable[Place]) -> set[Place]:
+def reached(topology: Topology, container: str, listen_addresses: Iterable[Place]) -> set[Place]:
     """Return the places that a TCP connection from a container's own network reaches."""
     network = f"container:{topology.container(container)}"
     inside = Confined(images.name(topology, "log"), network, user=NOBODY)
-    words = (f"{address}:{port}" for address, port in places)
+    words = (f"{address}:{port}" for address, port in listen_addresses)
     lines = inside.run("/usr/bin/python3", "-c", SCRIPT, *words).split()
     return {(address, int(port)) for address, port in (line.split(":") for line in lines)}
 
@@ -46,7 +46,11 @@ def reached(topology: Topology, container: str, places: Iterable[Place]) -> set[
 def listeners(topology: Topology, *kinds: str) -> set[Place]:
     """Return the listeners of some node kinds: ``etcd``, ``pg``, ``haproxy``, ``pgbouncer``."""
     chosen = [listener for listener in LISTENERS if listener.kind in kinds]
-    return {(place.host, place.port) for listener in chosen for place in listener.places(topology)}
+    return {
+        (place.host, place.port)
+        for listener in chosen
+        for place in listener.listen_addresses(topology)
+    }
 
 
 def entrances(topology: Topology) -> set[Place]:

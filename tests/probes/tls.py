@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from citadelle.base.workspace import Home
 from citadelle.clients import https
-from citadelle.model.network.listeners import LISTENERS, Listener, Place, Protocol
+from citadelle.model.network.listeners import LISTENERS, ListenAddress, Listener, Protocol
 from tests.probes import postgres
 
 T = TypeVar("T")
@@ -67,7 +67,7 @@ def answer(
 
 
 @contextlib.contextmanager
-def reached(listener: Listener, place: Place) -> Iterator[socket.socket]:
+def reached(listener: Listener, place: ListenAddress) -> Iterator[socket.socket]:
     """Connect, up to where TLS begins."""
     with socket.create_connection((place.host, place.port), ANSWER_SECONDS) as raw:
         if listener.protocol is Protocol.POSTGRES:
@@ -77,7 +77,9 @@ def reached(listener: Listener, place: Place) -> Iterator[socket.socket]:
 
 
 @contextlib.contextmanager
-def inside(tls: ssl.SSLContext, listener: Listener, place: Place) -> Iterator[ssl.SSLSocket]:
+def inside(
+    tls: ssl.SSLContext, listener: Listener, place: ListenAddress
+) -> Iterator[ssl.SSLSocket]:
     """Do the client's part of the handshake, the node's own name verified."""
     with (
         reached(listener, place) as raw,
@@ -87,7 +89,7 @@ def inside(tls: ssl.SSLContext, listener: Listener, place: Place) -> Iterator[ss
 
 
 def judgement(
-    tls: ssl.SSLContext, listener: Listener, place: Place, seconds: float = ANSWER_SECONDS
+    tls: ssl.SSLContext, listener: Listener, place: ListenAddress, seconds: float = ANSWER_SECONDS
 ) -> str:
     """Return the alert that answers the client's certificate (RFC 8446, 6.2), "" when none comes.
 
@@ -108,7 +110,7 @@ def judgement(
     return ""
 
 
-def passes(tls: ssl.SSLContext, listener: Listener, place: Place) -> bool:
+def passes(tls: ssl.SSLContext, listener: Listener, place: ListenAddress) -> bool:
     """Tell whether a certificate is taken: no alert in the time in which a refusal brings one."""
     return not judgement(tls, listener, place, SILENCE_SECONDS)
 

@@ -7,15 +7,15 @@ from datetime import datetime
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
 from citadelle.observe import trail
-from citadelle.observe.trail import Act
+from citadelle.observe.trail import Event
 
 # PostgreSQL's collector writes a line within milliseconds.
 SECONDS = 20.0
 
 
-def until(cluster: Cluster, since: datetime, last: str) -> tuple[Act, ...]:
+def until(cluster: Cluster, since: datetime, last: str) -> tuple[Event, ...]:
     """Return all acts since then, once there is one whose statement is the last."""
-    found: list[Act] = []
+    found: list[Event] = []
 
     def missing() -> str | None:
         found[:] = trail.search(cluster, since)

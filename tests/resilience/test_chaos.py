@@ -59,7 +59,7 @@ def played(request: pytest.FixtureRequest, arena: Cluster, outcomes: list[Outcom
         found = run.once(fault, FaultContext(arena), tools)
     except CitadelleError:
         # The next fault starts from a cluster that is whole again, or says that it is not.
-        cleanup.everything(arena)
+        cleanup.undo_all(arena)
         raise
     outcomes.append(found)
     return found

@@ -80,10 +80,10 @@ def test_cancelled_commit_is_not_acknowledged_then_lost(scene):
 def test_strict_mode_waits_for_any_replica(scene):
     """The remote one will do; without any, nothing is acknowledged until one is back."""
     cluster = scene.cluster
-    bootstrap.share_configuration(cluster.with_settings(synchronous_strict="oui"))
+    bootstrap.ensure_dynamic_configuration(cluster.with_settings(synchronous_strict="oui"))
     try:
         containers.kill(scene, scene.standby)
-        until(lambda: dcs.read(cluster).complete == [scene.primary], "Réplica rayé")
+        until(lambda: dcs.read_keys(cluster).complete == [scene.primary], "Réplica rayé")
         scene.write("INSERT INTO kept VALUES (2)")
         containers.kill(scene, scene.remote)
         with ThreadPoolExecutor() as pool:
@@ -92,6 +92,6 @@ def test_strict_mode_waits_for_any_replica(scene):
             containers.revive(scene)
             insert.result()
     finally:
-        bootstrap.share_configuration(cluster)
+        bootstrap.ensure_dynamic_configuration(cluster)
 
     assert (acknowledged, scene.rows()) == (set(), [1, 2, 3])

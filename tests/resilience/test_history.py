@@ -25,7 +25,7 @@ SEGMENT = "INSERT INTO public.kept VALUES (0); SELECT pg_walfile_name(pg_switch_
 
 def restored(scene, **options):
     """Return how many rows a restore of the latest moment has."""
-    with restore_drill.apart(scene.cluster) as copy:
+    with restore_drill.isolated_copy(scene.cluster) as copy:
         copy.start(target.plan(copy.source, **options))
         copy.wait(Steps())
         return int(
@@ -40,12 +40,15 @@ def timeline(scene, node):
 
 def trial(scene):
     """Promote the remote replica during a pause, and write on both; return its timeline."""
-    assert mixed_verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication_problems(scene.cluster) == []
     scene.task("patronictl", "--arguments", "pause --wait")
     try:
         scene.sql(scene.remote, "SELECT pg_promote()")
         segment = scene.sql(scene.remote, SEGMENT)
-        until(lambda: not [*backups.dropped(scene.cluster.topology, segment)], "Essai archivé")
+        until(
+            lambda: not [*backups.dropped_segment_warnings(scene.cluster.topology, segment)],
+            "Essai archivé",
+        )
     finally:
         scene.task("patronictl", "--arguments", "resume --wait")
     scene.write("INSERT INTO kept SELECT generate_series(2, 100)")
@@ -57,7 +60,7 @@ def trial(scene):
 def test_trial_promotion(scene, monkeypatch):
     """The repository tells by itself; the next failover takes another number."""
     monkeypatch.setattr("citadelle.backup.source.Source.leader", lambda _: 0)
-    known, stray = mixed_verdict.gaps(scene.cluster), trial(scene)
+    known, stray = mixed_verdict.archive_gaps(scene.cluster), trial(scene)
 
     assert f"timeline {stray}" in scene.task("backup.check", code=1)
     assert stray in scene.status()["backups"]["stray_timelines"]
@@ -69,7 +72,7 @@ def test_trial_promotion(scene, monkeypatch):
     scene.wait_healthy()
     scene.write("INSERT INTO kept VALUES (101)")
     assert timeline(scene, scene.standby) == stray + 1
-    assert mixed_verdict.archive(scene.cluster, known) == []
+    assert mixed_verdict.archive_problems(scene.cluster, known) == []
     assert restored(scene) == 101
     scene.task("backup")
     assert f"timeline {stray}" in scene.task("backup.check")
@@ -100,28 +103,31 @@ def test_repair_beside_a_stray_timeline(scene):
 def test_failover_while_the_repository_is_away(scene, holder):
     """Either alone has all that was not archived, after the checkpoints that recycle it."""
     known, since, replicas = (
-        mixed_verdict.gaps(scene.cluster),
+        mixed_verdict.archive_gaps(scene.cluster),
         datetime.now(UTC),
         (scene.standby, scene.remote),
     )
     containers.kill(scene, "backup1")
     scene.sql(scene.primary, SEGMENT * 40 + "CHECKPOINT")
-    assert mixed_verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication_problems(scene.cluster) == []
     waiting = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$'"
     until(lambda: {scene.sql(node, waiting) for node in replicas} == {"0"}, "Segments gardés")
     for node in replicas:
         scene.sql(node, "CHECKPOINT")
         if holder == "former primary":
-            data_volumes.within(scene.cluster, node, f"rm {data_volumes.DATA}/unarchived/*")
+            data_volumes.run_on_node(scene.cluster, node, f"rm {data_volumes.DATA}/unarchived/*")
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
     if holder == "former primary":
         engine.cli.docker("start", scene.container(scene.primary))
-        until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+        until(
+            lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary],
+            "Réplica synchrone",
+        )
         assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
     engine.cli.docker("start", scene.container("backup1"))
 
-    assert mixed_verdict.archive(scene.cluster, known) == []
+    assert mixed_verdict.archive_problems(scene.cluster, known) == []
     assert restored(scene) == 41
 
 
@@ -134,7 +140,7 @@ def test_rewind_from_an_idle_primary(scene):
     until(lambda: scene.sql(scene.standby, start) == "t", "Changement de segment")
     engine.containers.start(scene.container(scene.primary))
 
-    until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    until(lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
     log = scene.log(scene.primary, since)
     assert ("pg_rewind exit code=0" in log, "attendra" in log) == (True, False)
 
@@ -152,7 +158,7 @@ def test_rewind_behind_a_long_checkpoint(scene):
     scene.wait_promoted(scene.standby)
     engine.cli.docker("start", scene.container(scene.primary))
 
-    until(lambda: dcs.read(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    until(lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
     scene.write("DROP TABLE dirty")
     assert "réparation :" not in scene.log(scene.primary, since)
 
@@ -167,7 +173,7 @@ def test_site_lost_then_the_other_restarted(scene, batch):
     cluster = scene.cluster
     with scene.savepoints() if batch else nullcontext():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication(cluster) == []
+        assert mixed_verdict.replication_problems(cluster) == []
         scene.sql(scene.remote, "CHECKPOINT")
         containers.kill(scene, scene.remote)
         if not batch:
@@ -198,10 +204,10 @@ def test_damaged_page_met_by_a_backup(scene):
     """On the node that backups are read from."""
     node, topology = scene.remote, scene.cluster.topology
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert mixed_verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication_problems(scene.cluster) == []
     scene.sql(node, "CHECKPOINT")
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
-    data_volumes.within(scene.cluster, node, damage)
+    data_volumes.run_on_node(scene.cluster, node, damage)
     before = len(pgbackrest.state(topology)["backups"])
 
     for task in ("backup", "backup.check", "status"):

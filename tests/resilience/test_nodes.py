@@ -38,7 +38,7 @@ def starts(cluster: Cluster) -> dict[str, str]:
 def change(arena: Cluster, line: dict[str, object] | None, *task: str) -> Change:
     """Give machines.yml the new node, or take it out, and run a command under load."""
     file = arena.home.machines
-    file.write_text(inventory.fill(file.read_text(), {NEW: line}))
+    file.write_text(inventory.fill_example(file.read_text(), {NEW: line}))
     before = starts(arena)
     seen = served_during(arena, UP_SECONDS, *task)
     after = starts(arena)

@@ -31,9 +31,9 @@ def fits(arena: Cluster) -> bool:
 @pytest.mark.parametrize("member", ETCD)
 def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str) -> None:
     """Whoever leads, one healthy member of the preferred datacentre is in another rack."""
-    etcd_leader.lead(arena, member)
+    etcd_leader.transfer_leadership(arena, member)
     before = fits(arena)
-    etcd_leader.keep_apart(arena, Steps())
+    etcd_leader.place_leader(arena, Steps())
 
     assert fits(arena)
     assert not before or chief(arena) == member

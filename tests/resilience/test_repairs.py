@@ -84,7 +84,7 @@ def test_forced_promotion(scene):
     scene.write("INSERT INTO kept VALUES (3)")
     containers.kill(scene, scene.primary)
     digest = f"cat {data_volumes.PGDATA}/global/pg_control {data_volumes.PGDATA}/pg_wal/0* | cksum"
-    before = data_volumes.within(scene.cluster, scene.primary, digest)
+    before = data_volumes.run_on_node(scene.cluster, scene.primary, digest)
     engine.cli.docker("start", *map(scene.container, (scene.standby, scene.remote)))
     scene.wait_problem("personne n'est promu")
     until(lambda: [m["state"] for m in scene.status()["members"]] == ["running"] * 2, "Survivants")
@@ -99,7 +99,7 @@ def test_forced_promotion(scene):
     since = datetime.now(UTC)
     containers.revive(scene)
     until(lambda: "quarantaine" in scene.log(scene.primary, since), "Quarantaine")
-    assert data_volumes.within(scene.cluster, scene.primary, digest) == before
+    assert data_volumes.run_on_node(scene.cluster, scene.primary, digest) == before
     assert "seule copie" in scene.task("node.rebuild", scene.primary, "--yes")
     scene.wait_healthy()
     if scene.status()["leader"] == scene.remote:
@@ -111,7 +111,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     replicas = (scene.standby, scene.remote)
     with scene.savepoints():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication(scene.cluster) == []
+        assert mixed_verdict.replication_problems(scene.cluster) == []
         for node in replicas:
             scene.sql(node, "CHECKPOINT")
         alone(scene)
@@ -120,7 +120,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     since = datetime.now(UTC)
     engine.cli.docker("start", *map(scene.container, replicas))
     until(lambda: all("Still starting up" in scene.log(n, since) for n in replicas), "Réplicas")
-    assert all(closed_replica.is_closed(scene.cluster, node) for node in replicas)
+    assert all(closed_replica.refuses_connections(scene.cluster, node) for node in replicas)
 
     scene.task("failover", "--confirm", scene.task("failover", "--plan").split('"')[1])
 
@@ -138,10 +138,10 @@ def test_damaged_page_on_the_standby(scene):
     """Met by a reader."""
     node, read = scene.standby, "SELECT n FROM public.kept"
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert mixed_verdict.replication(scene.cluster) == []
+    assert mixed_verdict.replication_problems(scene.cluster) == []
     containers.stop(scene, node)
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
-    data_volumes.within(scene.cluster, node, damage)
+    data_volumes.run_on_node(scene.cluster, node, damage)
     containers.revive(scene)
     scene.wait_healthy()
     with pytest.raises(CitadelleError, match="invalid page"):
@@ -164,14 +164,14 @@ def test_missing_wal_without_the_repository(scene):
     containers.kill(scene, "backup1")
     engine.cli.docker("start", scene.container(scene.standby))
 
-    until(lambda: scene.standby in dcs.read(scene.cluster).complete, "Réplica synchrone")
+    until(lambda: scene.standby in dcs.read_keys(scene.cluster).complete, "Réplica synchrone")
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
 
 
 @pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
     """Its successor archives it, and was promoted without waiting for a frozen repository."""
-    known = mixed_verdict.gaps(scene.cluster)
+    known = mixed_verdict.archive_gaps(scene.cluster)
     containers.pause(scene, "backup1")
     for n in (2, 3, 4):
         scene.sql(scene.primary, "SELECT pg_switch_wal()")
@@ -180,12 +180,12 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     assert scene.rows() == [1, 2, 3, 4]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not mixed_verdict.archive(scene.cluster, known), "Archive sans trou")
+    until(lambda: not mixed_verdict.archive_problems(scene.cluster, known), "Archive sans trou")
 
 
 def test_last_segment_that_the_standby_never_marked(scene):
     """As when the primary dies between a switch record and the padding of its segment."""
-    known, wal = mixed_verdict.gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
+    known, wal = mixed_verdict.archive_gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
     # Nothing may follow the switch.
     writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
@@ -201,5 +201,5 @@ def test_last_segment_that_the_standby_never_marked(scene):
     assert scene.rows() == [1, 2]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not mixed_verdict.archive(scene.cluster, known), "Archive sans trou")
+    until(lambda: not mixed_verdict.archive_problems(scene.cluster, known), "Archive sans trou")
     assert f"segment {segment} archivé" in engine.logs(standby)

@@ -12,7 +12,7 @@ from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, dcs, engine
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.run import let_pass
+from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load import mixed_verdict
 from citadelle.machines import data_volumes
 from tests.resilience._scene import until
@@ -27,11 +27,11 @@ def test_replica_that_waits_for_a_transaction(scene):
         pid = f"pid {batch.info.backend_pid}"
         assert pid in scene.task("roll", "--node", scene.remote, "--wait", "1", code=2)
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication(scene.cluster) == []
+        assert mixed_verdict.replication_problems(scene.cluster) == []
         containers.stop(scene, scene.remote)
         containers.revive(scene)
         scene.wait_problem(pid)
-        let_pass(repair.STUCK_SECONDS + 30, "Patience du moniteur")
+        wait_for_seconds(repair.STUCK_SECONDS + 30, "Patience du moniteur")
 
         assert pid in scene.task("roll", code=2)
     scene.wait_healthy()
@@ -41,7 +41,7 @@ def test_replica_that_waits_for_a_transaction(scene):
 def test_file_that_the_primary_cannot_read(scene):
     """No copy and no rewind begins."""
     since, file = datetime.now(UTC), f"{data_volumes.PGDATA}/notes.bak"
-    data_volumes.within(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
+    data_volumes.run_on_node(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
     try:
         containers.kill(scene, scene.primary)
         scene.wait_promoted(scene.standby)
@@ -53,7 +53,7 @@ def test_file_that_the_primary_cannot_read(scene):
         assert "ne peut pas lire notes.bak" in scene.task("backup", code=2)
         assert "ne peut pas lire notes.bak" in scene.task("status", code=1)
     finally:
-        data_volumes.within(scene.cluster, scene.standby, f"rm {file}")
+        data_volumes.run_on_node(scene.cluster, scene.standby, f"rm {file}")
     scene.wait_healthy()
     scene.task("backup")
     assert "created using" not in scene.log(scene.primary, since)
@@ -86,20 +86,22 @@ def test_catalog_that_stays_locked(scene):
 def test_synchronous_standby_that_opens_no_session(scene):
     """It streams all the same."""
     node = scene.standby
-    data_volumes.within(scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map")
+    data_volumes.run_on_node(
+        scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map"
+    )
 
-    until(lambda: node not in dcs.read(scene.cluster).complete, "Plus synchrone")
+    until(lambda: node not in dcs.read_keys(scene.cluster).complete, "Plus synchrone")
     said = scene.task("status", code=1)
     assert ("pg_filenode.map" in said, "aucun nœud" in said) == (True, True)
 
     def repaired_under_writes():
         scene.write("UPDATE kept SET n = 1")
-        return node in dcs.read(scene.cluster).complete
+        return node in dcs.read_keys(scene.cluster).complete
 
     until(repaired_under_writes, "Réparé")
     scene.wait_healthy()
     assert scene.sql(node, "TABLE public.kept") == "1"
-    assert dcs.read(scene.cluster).complete == [scene.primary, node]
+    assert dcs.read_keys(scene.cluster).complete == [scene.primary, node]
 
 
 def test_damaged_etcd_member(scene):
@@ -107,7 +109,9 @@ def test_damaged_etcd_member(scene):
     node = scene.etcd_followers[0]
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
-    data_volumes.within(scene.cluster, node, f"{damage} of={data_volumes.DATA}/etcd/member/snap/db")
+    data_volumes.run_on_node(
+        scene.cluster, node, f"{damage} of={data_volumes.DATA}/etcd/member/snap/db"
+    )
     engine.cli.docker("start", scene.container(node))
 
     scene.wait_problem(f"{node} ne démarre pas (")

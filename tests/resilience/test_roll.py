@@ -161,15 +161,15 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
     try:
         bootstrap.stop_in_order(settled, services, bootstrap.STOP_SECONDS)
         path.write_text(path.read_text().replace(definition, "former"))
-        bootstrap.start_alone(settled, services)
+        bootstrap.start_only(settled, services)
         compose.write(settled)
         readiness.wait_healthy(settled)
         if node in ETCD:
-            etcd_leader.lead(settled, node)
+            etcd_leader.transfer_leadership(settled, node)
         yield node
     finally:
         compose.write(settled)
-        bootstrap.start_alone(settled, services)
+        bootstrap.start_only(settled, services)
 
 
 def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: str) -> None:
@@ -205,6 +205,6 @@ def health(arena: Cluster) -> str | None:
 
 def limit(arena: Cluster, pooler: str) -> str:
     """Return how many clients a running pooler takes."""
-    with pgbouncer.opened(arena, pooler) as console:
+    with pgbouncer.closing_console(arena, pooler) as console:
         rows = console.execute("SHOW CONFIG").fetchall()
     return next(str(row["value"]) for row in rows if row["key"] == "max_client_conn")

@@ -50,7 +50,9 @@ def test_no_client_reaches_a_node_in_recovery(scene):
     """It holds the lock, and Patroni answers 200, before its promotion has ended."""
     with replay_frozen(scene):
         containers.kill(scene, *containers.pod(scene.primary))
-        until(lambda: dcs.read(scene.cluster).texts.get("leader") == scene.standby, "Verrou pris")
+        until(
+            lambda: dcs.read_keys(scene.cluster).texts.get("leader") == scene.standby, "Verrou pris"
+        )
         # Several health checks.
         scene.sql(scene.standby, "SELECT pg_sleep(4)")
 

@@ -159,7 +159,7 @@ def test_timers_are_out(run: Run, arena: Cluster) -> None:
 def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
     """The same, seen from the operator's side: he pauses right after a switchover."""
     database = arena.settings.app_database
-    with pgbouncer.opened(arena, PGBOUNCER[0]) as console:
+    with pgbouncer.closing_console(arena, PGBOUNCER[0]) as console:
         console.execute(f"PAUSE {database}".encode())
         try:
             steady(resume_timer.LIMIT_SECONDS + MARGIN_SECONDS)
@@ -276,7 +276,7 @@ def test_killed(settled: Place, arena: Cluster, step: str, holding: bool) -> Non
 def test_console_says_what_the_timer_takes_for_done(arena: Cluster) -> None:
     """PgBouncer's words for a RESUME of what runs, on which the timer and the command rely."""
     with (
-        pgbouncer.opened(arena, PGBOUNCER[0]) as console,
+        pgbouncer.closing_console(arena, PGBOUNCER[0]) as console,
         pytest.raises(Exception, match=NOT_PAUSED),
     ):
         console.execute(f"RESUME {arena.settings.app_database}".encode())

@@ -21,10 +21,10 @@ from citadelle.deploy import containers
 from citadelle.lab.faults import drills
 from citadelle.lab.faults.containers import kill
 from citadelle.lab.faults.fault import FaultContext
-from citadelle.lab.faults.judge import Judge
+from citadelle.lab.faults.judge import SplitBrainDetector
 from citadelle.lab.faults.outcome import within
-from citadelle.lab.faults.run import let_pass
-from citadelle.lab.faults.watch import watching
+from citadelle.lab.faults.run import wait_for_seconds
+from citadelle.lab.faults.watch import probing
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.lab.wan import lab
@@ -88,15 +88,15 @@ def come_back(arena: Cluster, *nodes: str) -> None:
     Patroni ends when etcd does not answer yet: PostgreSQL's containers start again by themselves
     as in a site whose own engine the takeover could not reach.
     """
-    fence.allow(arena.topology, {}, *(node for node in nodes if node in PG))
+    fence.restore_policies(arena.topology, {}, *(node for node in nodes if node in PG))
     names = [name for node in nodes for name in arena.topology.services(node)]
     engine.cli.docker("start", *(arena.topology.container(name) for name in names))
 
 
 @pytest.fixture
-def watched(arena: Cluster) -> Iterator[Judge]:
+def watched(arena: Cluster) -> Iterator[SplitBrainDetector]:
     """Watch every PostgreSQL during a test; at the end the cluster is whole again."""
-    with watching(arena) as judge:
+    with probing(arena) as judge:
         yield judge
         if dr_state.load(arena.home) is not None:
             failback.run(arena, Steps(), agree)
@@ -148,11 +148,11 @@ class TestHealthy:
 
         assert quorum.problems(past, WITNESS) == []
         assert past.leader in PG
-        assert not quorum.alone(arena, WITNESS)
+        assert not quorum.is_sole_member(arena, WITNESS)
 
 
 @pytest.mark.slow
-def test_interrupted_after_each_step(arena: Cluster, watched: Judge) -> None:
+def test_interrupted_after_each_step(arena: Cluster, watched: SplitBrainDetector) -> None:
     """The same command goes on; once all is done it changes nothing."""
     lose(arena)
     for word in ("arrêté", "Quorum", "promu", "Écriture"):
@@ -167,13 +167,13 @@ def test_interrupted_after_each_step(arena: Cluster, watched: Judge) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("witness_refuses")
-def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: Judge) -> None:
+def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDetector) -> None:
     """The link is cut, the preferred site writes on, and is given up: that is lost, and told."""
     with running(arena, LoadPlan(threads=4)) as load:
-        let_pass(AROUND_SECONDS, "Charge")
+        wait_for_seconds(AROUND_SECONDS, "Charge")
         lab.cut(arena)
-        let_pass(AROUND_SECONDS, "Écritures que le site distant ne reçoit pas")
-        known = promote.run(arena, Steps(), REMOTE, agree, although_alive=True).journal
+        wait_for_seconds(AROUND_SECONDS, "Écritures que le site distant ne reçoit pas")
+        known = promote.run(arena, Steps(), REMOTE, agree, although_alive=True).takeover
         lab.off(arena)
         failback.run(arena, Steps(), agree)
     seen = load.result.verdict
@@ -189,7 +189,7 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: Judge) -> Non
 
 
 @pytest.mark.slow
-def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> None:
+def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrainDetector) -> None:
     """It is the primary's site again: the takeover stops there, and is given up."""
     lose(arena)
     with pytest.raises(CitadelleError, match="Phrase de confirmation"):
@@ -197,7 +197,7 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> 
     assert dr_state.load(arena.home) is None
     with pytest.raises(KilledError):
         take_over(arena, Interrupted("arrêté"))
-    come_back(arena, *assessment.lost(arena.topology))
+    come_back(arena, *assessment.lost_site(arena.topology))
 
     def missing() -> str | None:
         if Patroni(arena).leader():
@@ -215,16 +215,16 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: Judge) -> 
 
 
 @pytest.mark.slow
-def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: Judge) -> None:
+def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBrainDetector) -> None:
     """Everything of it is started at once: its etcd is turned away, its nodes follow."""
     lose(arena)
     take_over(arena)
-    come_back(arena, *assessment.lost(arena.topology))
+    come_back(arena, *assessment.lost_site(arena.topology))
 
     def missing() -> str | None:
         states = containers.health(arena)
         turned_away = all(
-            states[node] == "exited" for node in assessment.lost(arena.topology, ETCD)
+            states[node] == "exited" for node in assessment.lost_site(arena.topology, ETCD)
         )
         members = Patroni(arena).members()
         streaming = sum(member.state == "streaming" for member in members)

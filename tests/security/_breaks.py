@@ -116,7 +116,7 @@ def clear_listener(copy: Cluster) -> Iterator[None]:
 @contextlib.contextmanager
 def no_packet_filter(copy: Cluster) -> Iterator[None]:
     """Remove the bounds on silent connections from a pod's network."""
-    holder, image = namespace.holder(copy.topology, POD), namespace.image(copy.topology)
+    holder, image = namespace.owner(copy.topology, POD), namespace.image(copy.topology)
     container = next(c for c in CONTAINERS if c.role is Role.HOLDER and c.node == POD)
     rules = render.files(copy.topology, container, pki.fingerprint(copy.home))["nftables.conf"]
     namespace.run(holder, image, "nft", "delete table inet citadelle")

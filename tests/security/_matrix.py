@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.workspace import Home
-from citadelle.model.network.listeners import LISTENERS, Listener, Place
-from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.network.listeners import LISTENERS, ListenAddress, Listener
+from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
 from citadelle.model.topology.roles import Role
 from tests.probes import https, sqlstate, tls
 from tests.probes.sqlstate import Answer
@@ -28,7 +28,7 @@ def named(value: object) -> str | None:
     """Name a row in pytest's output."""
     if isinstance(value, Listener):
         return value.name
-    return f"{value.plane}/{value.name}" if isinstance(value, Certificate) else None
+    return f"{value.plane}/{value.name}" if isinstance(value, CertificateSpec) else None
 
 
 def every(listeners: Callable[[Listener], bool]) -> pytest.MarkDecorator:
@@ -45,13 +45,13 @@ def context(home: Home, listener: Listener, shown: Path | None = None) -> ssl.SS
     return tls.context(home, listener.server_plane, shown)
 
 
-def status(proof: ssl.SSLContext, place: Place, path: str = "/") -> int:
+def status(proof: ssl.SSLContext, place: ListenAddress, path: str = "/") -> int:
     """Return the status that answers a GET."""
     answer = https.request(proof, "GET", place.host, place.port, path, server_name=place.node)
     return answer.status_code
 
 
-def login(home: Home, listener: Listener, place: Place, **changes: object) -> Answer:
+def login(home: Home, listener: Listener, place: ListenAddress, **changes: object) -> Answer:
     """Log in to PostgreSQL with libpq, the node's own name verified, and return what it says."""
     return sqlstate.attempt(
         {

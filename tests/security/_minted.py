@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from citadelle.base.workspace import Home
 from citadelle.model.network.listeners import Listener
 from citadelle.model.topology import Topology
-from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
 from citadelle.pki import policy
 from citadelle.pki.policy import Pair, Validity
 from tests.probes import minted
@@ -22,7 +22,7 @@ from tests.probes.minted import leaf
 DAY = timedelta(days=1)
 
 
-def served(topology: Topology, listener: Listener) -> Certificate:
+def served(topology: Topology, listener: Listener) -> CertificateSpec:
     """Return a certificate that passes the listener's handshake."""
     return next(c for c in reversed(certificates(topology)) if listener.passes(c))
 
@@ -34,23 +34,23 @@ def _foreign(issuer: Pair) -> Pair:
     return policy.new_authority(str(name.value), today, x509.random_serial_number())
 
 
-def _forged(spec: Certificate, issuer: Pair) -> Pair:
+def _forged(spec: CertificateSpec, issuer: Pair) -> Pair:
     """Name our very authority, its key's identifier included, and sign with another key."""
     return leaf(spec, Pair(issuer.certificate, ec.generate_private_key(policy.CURVE())))
 
 
-def _expired(spec: Certificate, issuer: Pair) -> Pair:
+def _expired(spec: CertificateSpec, issuer: Pair) -> Pair:
     now = datetime.now(UTC)
     return leaf(spec, issuer, Validity(now - 2 * DAY, now - DAY))
 
 
-def _early(spec: Certificate, issuer: Pair) -> Pair:
+def _early(spec: CertificateSpec, issuer: Pair) -> Pair:
     now = datetime.now(UTC)
     return leaf(spec, issuer, Validity(now + DAY, now + 2 * DAY))
 
 
 # What is wrong, and how it is made from a certificate that the listener serves and its authority.
-FAULTS: dict[str, Callable[[Certificate, Pair], Pair]] = {
+FAULTS: dict[str, Callable[[CertificateSpec, Pair], Pair]] = {
     "self-signed": lambda _, issuer: _foreign(issuer),
     "unknown authority of the same name": lambda spec, issuer: leaf(spec, _foreign(issuer)),
     "forged signature": _forged,

@@ -11,7 +11,7 @@ import struct
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from citadelle.model.network.listeners import Listener, Place
+from citadelle.model.network.listeners import ListenAddress, Listener
 from tests.probes import tls
 
 TLS_1_0, TLS_1_1, TLS_1_2, TLS_1_3 = 0x0301, 0x0302, 0x0303, 0x0304
@@ -46,7 +46,7 @@ def hello(suites: tuple[int, ...], version: int, *more: int) -> bytes:
     return bytes((HANDSHAKE, 3, 1)) + _vector(2, b"\x01" + _vector(3, body))
 
 
-def alert(listener: Listener, place: Place, offered: bytes) -> int | None:
+def alert(listener: Listener, place: ListenAddress, offered: bytes) -> int | None:
     """Return the number of the fatal alert that answers a hello, None when the server agrees."""
     kind, body = _answer(listener, place, offered)
     if kind == HANDSHAKE:
@@ -55,7 +55,7 @@ def alert(listener: Listener, place: Place, offered: bytes) -> int | None:
     return body[1]
 
 
-def chosen(listener: Listener, place: Place, offered: bytes) -> int:
+def chosen(listener: Listener, place: ListenAddress, offered: bytes) -> int:
     """Return the suite that the ServerHello chooses."""
     kind, body = _answer(listener, place, offered)
     assert kind == HANDSHAKE, f"pas de ServerHello : {body!r}"
@@ -64,7 +64,7 @@ def chosen(listener: Listener, place: Place, offered: bytes) -> int:
     return int(suite)
 
 
-def _answer(listener: Listener, place: Place, offered: bytes) -> tuple[int, bytes]:
+def _answer(listener: Listener, place: ListenAddress, offered: bytes) -> tuple[int, bytes]:
     """Return the first record that answers: its type and its content."""
     with tls.reached(listener, place) as raw, raw.makefile("rb") as stream:
         raw.sendall(offered)

@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Demand, Listener
-from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.network.listeners import ClientAuth, Listener
+from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
 from tests.laboratory import PG
 from tests.probes.sqlstate import NOT_ALLOWED, WRONG_PASSWORD
 from tests.probes.tls import at_once, judgement, passes
@@ -19,12 +19,12 @@ from tests.security._matrix import CERTIFICATES, IN_GO, OPEN, every, named
 
 pytestmark = pytest.mark.essential
 
-REQUIRED = [listener for listener in OPEN if listener.demand is Demand.REQUIRED]
+REQUIRED = [listener for listener in OPEN if listener.client_auth is ClientAuth.REQUIRED]
 CROSSED = [
     (listener, certificate)
     for listener in OPEN
     for certificate in CERTIFICATES
-    if listener.demand is not Demand.NEVER and not listener.passes(certificate)
+    if listener.client_auth is not ClientAuth.NEVER and not listener.passes(certificate)
 ]
 # One of each role that PostgreSQL knows by a certificate.
 ROLES = ["replicator.pg1", "rewind.pg1", "pgbouncer1"]
@@ -34,7 +34,7 @@ UNAUTHORIZED, FORBIDDEN = 401, 403
 @pytest.mark.parametrize(("listener", "certificate"), CROSSED, ids=named)
 @pytest.mark.lengthy
 def test_certificate_of_another_door_is_refused(
-    cluster: Cluster, listener: Listener, certificate: Certificate
+    cluster: Cluster, listener: Listener, certificate: CertificateSpec
 ) -> None:
     """Another plane's authority is unknown there; a server's certificate makes no client."""
     tls = _matrix.context(
@@ -42,18 +42,18 @@ def test_certificate_of_another_door_is_refused(
     )
     wrong_usage = "BAD_CERTIFICATE" if listener.guard in IN_GO else "UNSUPPORTED_CERTIFICATE"
     alert = wrong_usage if certificate.plane == listener.client_plane else "UNKNOWN_CA"
-    places = listener.places(cluster.topology)
-    found = {place: judgement(tls, listener, place) for place in places}
-    assert found == dict.fromkeys(places, alert)
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, alert)
 
 
-@every(lambda listener: listener.demand is Demand.REQUIRED)
+@every(lambda listener: listener.client_auth is ClientAuth.REQUIRED)
 def test_no_certificate_is_refused(cluster: Cluster, listener: Listener) -> None:
     """Being on the network proves nothing."""
     tls = _matrix.context(cluster.home, listener)
-    places = listener.places(cluster.topology)
-    found = {place: judgement(tls, listener, place) for place in places}
-    assert found == dict.fromkeys(places, "CERTIFICATE_REQUIRED")
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, "CERTIFICATE_REQUIRED")
 
 
 def test_own_certificates_pass(cluster: Cluster) -> None:
@@ -64,7 +64,7 @@ def test_own_certificates_pass(cluster: Cluster) -> None:
         tls = _matrix.context(
             cluster.home, listener, cluster.home.pki / str(listener.client_plane) / name
         )
-        return passes(tls, listener, listener.places(cluster.topology)[0])
+        return passes(tls, listener, listener.listen_addresses(cluster.topology)[0])
 
     found = at_once(taken, [(d, name) for d in REQUIRED for name in d.served(cluster.topology)])
 
@@ -73,17 +73,17 @@ def test_own_certificates_pass(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("certificate", CERTIFICATES, ids=named)
-@every(lambda listener: listener.demand is Demand.NEVER)
+@every(lambda listener: listener.client_auth is ClientAuth.NEVER)
 def test_certificate_is_no_password(
-    cluster: Cluster, listener: Listener, certificate: Certificate
+    cluster: Cluster, listener: Listener, certificate: CertificateSpec
 ) -> None:
     """Where no certificate is asked for, showing one changes nothing: the password is."""
     tls = _matrix.context(
         cluster.home, listener, cluster.home.pki / certificate.plane / certificate.name
     )
-    places = listener.places(cluster.topology)
-    found = {place: _matrix.status(tls, place) for place in places}
-    assert found == dict.fromkeys(places, UNAUTHORIZED)
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: _matrix.status(tls, place) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, UNAUTHORIZED)
 
 
 @pytest.mark.parametrize("pod", PG)
@@ -91,9 +91,9 @@ def test_certificate_is_no_password(
 def test_gateway_s_certificate_is_forbidden(cluster: Cluster, listener: Listener, pod: str) -> None:
     """The right plane, but the name is for that gateway's own Patroni: nothing is served."""
     tls = _matrix.context(cluster.home, listener, cluster.home.pki / "rest" / f"gateway.{pod}")
-    places = listener.places(cluster.topology)
-    found = {place: _matrix.status(tls, place, "/primary") for place in places}
-    assert found == dict.fromkeys(places, FORBIDDEN)
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: _matrix.status(tls, place, "/primary") for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, FORBIDDEN)
 
 
 @pytest.mark.parametrize("name", ROLES)
@@ -105,9 +105,12 @@ def test_certificate_of_a_role_opens_nothing_elsewhere(
     stem = cluster.home.pki / "pg-client" / name
     role = next(c.common_name for c in certificates(cluster.topology) if c.name == name)
     shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": role, "dbname": "postgres"}
-    places = listener.places(cluster.topology)
-    found = {place: _matrix.login(cluster.home, listener, place, **shown).code for place in places}
-    assert found == dict.fromkeys(places, NOT_ALLOWED)
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {
+        place: _matrix.login(cluster.home, listener, place, **shown).code
+        for place in listen_addresses
+    }
+    assert found == dict.fromkeys(listen_addresses, NOT_ALLOWED)
 
 
 @every(lambda listener: listener.client_plane == "pg-client")
@@ -116,9 +119,9 @@ def test_certificate_is_no_application_s_password(cluster: Cluster, listener: Li
     stem, s = cluster.home.pki / "pg-client" / "pgbouncer1", cluster.settings
     shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key"}
     wrong = {"user": s.app_user, "password": "not-the-password-at-all", "dbname": s.app_database}
-    places = listener.places(cluster.topology)
+    listen_addresses = listener.listen_addresses(cluster.topology)
     found = {
         place: _matrix.login(cluster.home, listener, place, **shown, **wrong).code
-        for place in places
+        for place in listen_addresses
     }
-    assert found == dict.fromkeys(places, WRONG_PASSWORD)
+    assert found == dict.fromkeys(listen_addresses, WRONG_PASSWORD)

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from citadelle.model.network.listeners import LISTENERS, Listener, Place, Protocol
+from citadelle.model.network.listeners import LISTENERS, ListenAddress, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
 from tests.probes.postgres import SSL_REQUEST, startup
@@ -36,7 +36,7 @@ SPOKEN = SQLSTATE | {(role, "HTTP"): WHY for role in (Role.METRICS, Role.DISK, R
 DIRECT = [(d, what) for d in OPEN for what in CLEAR if (d.guard, what) != WAITED]
 
 
-def _answer(place: Place, payload: bytes, seconds: float) -> tuple[bytes, bool]:
+def _answer(place: ListenAddress, payload: bytes, seconds: float) -> tuple[bytes, bool]:
     """Send bytes in clear; return all that is answered, and whether the listener then closed.
 
     A reset closes too, and may come before the connection is seen to be open.
@@ -63,7 +63,7 @@ def test_clear_text_is_cut(topology: Topology, listener: Listener, what: str) ->
     HAProxy cuts what PostgreSQL behind it would have answered: it never crosses a network.
     """
     words = SPOKEN.get((listener.guard, what), b"") if not listener.end_to_end else b""
-    for place in listener.places(topology):
+    for place in listener.listen_addresses(topology):
         said, closed = _answer(place, CLEAR[what], ANSWER_SECONDS)
         assert closed
         assert said == WHY if words == WHY else said[:1] == (b"E" if words else b"")
@@ -76,9 +76,9 @@ def test_http_gets_no_word_from_the_pooler(topology: Topology, listener: Listene
 
     How long (client_login_timeout), and that it then closes: test_flood.py.
     """
-    places = listener.places(topology)
-    found = at_once(lambda place: _answer(place, CLEAR["HTTP"], SILENCE_SECONDS), places)
-    assert found == dict.fromkeys(places, (b"", False))
+    listen_addresses = listener.listen_addresses(topology)
+    found = at_once(lambda place: _answer(place, CLEAR["HTTP"], SILENCE_SECONDS), listen_addresses)
+    assert found == dict.fromkeys(listen_addresses, (b"", False))
 
 
 @pytest.mark.parametrize(
@@ -86,5 +86,5 @@ def test_http_gets_no_word_from_the_pooler(topology: Topology, listener: Listene
 )
 def test_address_that_is_not_a_pooler_s_is_cut(topology: Topology, listener: Listener) -> None:
     """On the network between HAProxy and PgBouncer, nobody else gets even a word about TLS."""
-    for place in listener.places(topology):
+    for place in listener.listen_addresses(topology):
         assert _answer(place, SSL_REQUEST, ANSWER_SECONDS) == (b"", True)

@@ -171,7 +171,9 @@ def _await_log(topology: Topology, nodes: tuple[str, ...], wanted: object) -> No
 
     def missing() -> str | None:
         for node in nodes:
-            said = "".join(engine.logs(topology.container(name)) for name in show.writers(node))
+            said = "".join(
+                engine.logs(topology.container(name)) for name in show.log_containers(node)
+            )
             if any(wanted(line) for line in said.splitlines()):
                 return None
         return "aucune ligne"

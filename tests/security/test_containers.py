@@ -12,7 +12,7 @@ import pytest
 from citadelle.audit.control import Control
 from citadelle.audit.controls import fleet, isolation
 from citadelle.audit.controls.containers import CONTROLS
-from citadelle.audit.controls.rights import expected
+from citadelle.audit.controls.rights import expected_containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from tests.conftest import Containers
@@ -29,20 +29,22 @@ def test_control_holds(audited: Cluster, control: Control) -> None:
 
 def test_kernel_was_asked_in_every_container(audited: Cluster) -> None:
     """A container that is not read would pass every rule about its inside."""
-    assert set(fleet.kernel(audited)) == {row.name for row in expected(audited.topology)}
+    assert set(fleet.proc_states(audited)) == {
+        row.name for row in expected_containers(audited.topology)
+    }
 
 
 def test_trial_of_a_way_out_sees_an_open_door(audited: Cluster) -> None:
     """The same trial from the same place, towards a member that must be reached: it tells."""
     neighbour = (str(audited.topology.address(ETCD[1], "dcs")), audited.settings.etcd_client_port)
-    said = isolation.reached(audited, ETCD[:1], neighbour)
+    said = isolation.probe_from(audited, ETCD[:1], neighbour)
     assert isolation.got_out(said[ETCD[0]])
 
 
 def test_trial_of_a_way_out_sees_a_refusal(audited: Cluster) -> None:
     """A closed port of a machine that is reached is a way out too: packets came back."""
     closed = (str(audited.topology.address(ETCD[1], "dcs")), audited.settings.pgbouncer_port)
-    said = isolation.reached(audited, ETCD[:1], closed)
+    said = isolation.probe_from(audited, ETCD[:1], closed)
     assert isolation.got_out(said[ETCD[0]])
 
 

@@ -37,5 +37,5 @@ def test_control(
     audited: Cluster, accepted: dict[str, Deviation], area: str, control: Control
 ) -> None:
     """What the audit's report says of this control is conforming, or justified to this day."""
-    verdict = run.judge(area, control, audited, accepted, datetime.now(UTC).date())
+    verdict = run.run_control(area, control, audited, accepted, datetime.now(UTC).date())
     assert verdict.state in (State.CONFORMING, State.JUSTIFIED), verdict.seen

@@ -14,7 +14,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Listener, Place
+from citadelle.model.network.listeners import ListenAddress, Listener
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.model.topology.credentials import PATRONI_USER
 from citadelle.pki import store
@@ -47,12 +47,12 @@ def test_user_s_name_in_another_plane_is_no_login(
     """
     spec = replace(_minted.served(cluster.topology, listener), plane=plane, common_name=user)
     tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
-    places = listener.places(cluster.topology)
-    found = {place: judgement(tls, listener, place) for place in places}
-    assert found == dict.fromkeys(places, "UNKNOWN_CA")
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, "UNKNOWN_CA")
 
 
-def _read(tls: ssl.SSLContext, place: Place) -> tuple[int, str]:
+def _read(tls: ssl.SSLContext, place: ListenAddress) -> tuple[int, str]:
     """Ask a member for a key without a user; return the status and etcd's own words."""
     answer = https.request(
         tls,
@@ -76,7 +76,7 @@ def test_certificate_alone_is_no_user_of_etcd(
         _minted.served(cluster.topology, listener), common_name=name, dns=("etcd1", "root")
     )
     tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
-    for place in listener.places(cluster.topology):
+    for place in listener.listen_addresses(cluster.topology):
         status, text = _read(tls, place)
         assert (status, words in text) == (httpx.codes.BAD_REQUEST, True)
 

@@ -15,7 +15,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import Listener, Place, Protocol
+from citadelle.model.network.listeners import ListenAddress, Listener, Protocol
 from citadelle.model.topology.roles import Role
 from tests.probes import logs, minted, tls
 from tests.probes.postgres import startup
@@ -68,12 +68,12 @@ ROWS = [
 ]
 
 
-def _hello(_: ssl.SSLContext, __: Place, raw: socket.socket) -> None:
+def _hello(_: ssl.SSLContext, __: ListenAddress, raw: socket.socket) -> None:
     raw.sendall(_tls_hello.hello(_tls_hello.OLD_SUITES, _tls_hello.TLS_1_2))
     raw.recv(4096)
 
 
-def _shake(context: ssl.SSLContext, place: Place, raw: socket.socket) -> None:
+def _shake(context: ssl.SSLContext, place: ListenAddress, raw: socket.socket) -> None:
     with (
         pytest.raises(ssl.SSLError, match="ALERT"),
         context.wrap_socket(raw, server_hostname=place.node) as connection,
@@ -81,7 +81,7 @@ def _shake(context: ssl.SSLContext, place: Place, raw: socket.socket) -> None:
         connection.recv(1)
 
 
-def _be_refused(home: Home, listener: Listener, place: Place, kind: str) -> str:
+def _be_refused(home: Home, listener: Listener, place: ListenAddress, kind: str) -> str:
     """Be refused; return the source, as the defender would write it."""
     attempt = _hello if kind == "old version" else _shake
     shown = home.pki.joinpath(*STRANGER) if kind == "stranger" else None
@@ -91,7 +91,7 @@ def _be_refused(home: Home, listener: Listener, place: Place, kind: str) -> str:
     return _written(source, listener)
 
 
-def _speak_clearly(listener: Listener, place: Place) -> str:
+def _speak_clearly(listener: Listener, place: ListenAddress) -> str:
     """Make the mistake of a client without TLS; return the source."""
     postgres = listener.protocol is Protocol.POSTGRES
     payload = startup("app_owner", "app") if postgres else b"GET / HTTP/1.1\r\n\r\n"
@@ -109,8 +109,8 @@ def _written(source: tuple[str, int], listener: Listener) -> str:
 @pytest.mark.parametrize(("listener", "kind"), ROWS, ids=named)
 def test_refusal_is_logged_with_its_source(cluster: Cluster, listener: Listener, kind: str) -> None:
     """Whoever tries is seen: what happened, and from where."""
-    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
-    where = listener.guards(cluster.topology, place.node)
+    place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
+    where = listener.logging_containers(cluster.topology, place.node)
     words: tuple[str, ...] = (WORDS[listener.guard][kind],)
     if kind == "clear text":
         source = _speak_clearly(listener, place)
@@ -125,7 +125,7 @@ def test_refusal_is_logged_with_its_source(cluster: Cluster, listener: Listener,
 @every(lambda listener: listener.name == "rest")
 def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     """The guard's 403 too."""
-    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
+    place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
     context = _matrix.context(
         cluster.home, listener, cluster.home.pki / "rest" / f"gateway.{place.node}"
     )
@@ -134,19 +134,27 @@ def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
         connection.recv(4096)
         source = _written(connection.getsockname(), listener)
     assert "GET /config" in logs.wait(
-        cluster.topology, listener.guards(cluster.topology, place.node), since, source, " 403 "
+        cluster.topology,
+        listener.logging_containers(cluster.topology, place.node),
+        since,
+        source,
+        " 403 ",
     )
 
 
 @every(lambda listener: listener.name == "tunnel")
 def test_cut_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     """The tunnel's refusal of a certificate that is no load balancer's, though of its plane."""
-    place, since = listener.places(cluster.topology)[0], datetime.now(UTC)
+    place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
     spec = replace(_minted.served(cluster.topology, listener), common_name="haproxy3")
     context = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
     with tls.inside(context, listener, place) as connection:
         source = _written(connection.getsockname(), listener)
         connection.recv(1)
     assert "<NOSRV>" in logs.wait(
-        cluster.topology, listener.guards(cluster.topology, place.node), since, source, " PR "
+        cluster.topology,
+        listener.logging_containers(cluster.topology, place.node),
+        since,
+        source,
+        " PR ",
     )

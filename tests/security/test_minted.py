@@ -52,7 +52,7 @@ def test_minted_certificate_passes(cluster: Cluster) -> None:
     def taken(listener: Listener) -> bool:
         pair = minted.issued(cluster.home, _minted.served(cluster.topology, listener))
         tls = _minted.shown(cluster.home, listener, pair)
-        return passes(tls, listener, listener.places(cluster.topology)[0])
+        return passes(tls, listener, listener.listen_addresses(cluster.topology)[0])
 
     listeners = [listener for listener in OPEN if listener.client_plane is not None]
     assert at_once(taken, listeners) == dict.fromkeys(listeners, True)
@@ -66,9 +66,11 @@ def test_faulty_certificate_is_refused(cluster: Cluster, listener: Listener, fau
     tls = _minted.shown(
         cluster.home, listener, FAULTS[fault](_minted.served(cluster.topology, listener), authority)
     )
-    places = listener.places(cluster.topology)
-    found = {place: judgement(tls, listener, place) for place in places}
-    assert found == dict.fromkeys(places, (GO if listener.guard in IN_GO else OPENSSL)[fault])
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: judgement(tls, listener, place) for place in listen_addresses}
+    assert found == dict.fromkeys(
+        listen_addresses, (GO if listener.guard in IN_GO else OPENSSL)[fault]
+    )
 
 
 @pytest.mark.parametrize("name", OTHER_NAMES)
@@ -79,9 +81,9 @@ def test_other_name_is_forbidden_by_the_guard(
     """The right authority is not enough: the guard knows its clients by their names."""
     spec = replace(_minted.served(cluster.topology, listener), common_name=name, dns=("probe",))
     tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
-    places = listener.places(cluster.topology)
-    found = {place: _matrix.status(tls, place, "/primary") for place in places}
-    assert found == dict.fromkeys(places, httpx.codes.FORBIDDEN)
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {place: _matrix.status(tls, place, "/primary") for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, httpx.codes.FORBIDDEN)
 
 
 @every(lambda listener: listener.client_plane == "pg-client")
@@ -97,10 +99,11 @@ def test_superuser_s_name_opens_nothing(
     stem = thief.pki / spec.plane / spec.name
     shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": user, "dbname": "postgres"}
     try:
-        places = listener.places(cluster.topology)
+        listen_addresses = listener.listen_addresses(cluster.topology)
         found = {
-            place: _matrix.login(cluster.home, listener, place, **shown).code for place in places
+            place: _matrix.login(cluster.home, listener, place, **shown).code
+            for place in listen_addresses
         }
     finally:
         stem.with_suffix(".key").unlink()
-    assert found == dict.fromkeys(places, NOT_ALLOWED)
+    assert found == dict.fromkeys(listen_addresses, NOT_ALLOWED)

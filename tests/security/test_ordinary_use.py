@@ -61,7 +61,7 @@ QUESTIONS = (
     roles.FOREIGN,
     roles.DEFINERS,
     roles.OVERRIDES,
-    roles.SUPERUSER_S,
+    roles.SUPERUSER_OBJECTS,
 )
 
 

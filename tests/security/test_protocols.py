@@ -44,9 +44,9 @@ def test_old_version_is_refused(
     topology: Topology, listener: Listener, versions: tuple[int, ...]
 ) -> None:
     """All clients are ours: nothing old to spare, no downgrade."""
-    places = listener.places(topology)
+    listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello(OLD_SUITES, *versions)
-    found = {place: _tls_hello.alert(listener, place, offered) for place in places}
+    found = {place: _tls_hello.alert(listener, place, offered) for place in listen_addresses}
     # pgBackRest 2.60 only lacks a suite (config/backup/agent.conf.j2).
     bare = listener.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
@@ -57,10 +57,10 @@ def test_old_version_is_refused(
 @every(lambda _: True)
 def test_sound_suite_is_taken(topology: Topology, listener: Listener, suite: int) -> None:
     """The same hello with a suite that is taken: refusals elsewhere are not the hello's fault."""
-    places = listener.places(topology)
+    listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello((suite,), TLS_1_3)
-    found = {place: _tls_hello.chosen(listener, place, offered) for place in places}
-    assert found == dict.fromkeys(places, suite)
+    found = {place: _tls_hello.chosen(listener, place, offered) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, suite)
 
 
 @pytest.mark.parametrize("suites", REFUSED.values(), ids=REFUSED)
@@ -69,7 +69,7 @@ def test_other_suite_is_refused(
     topology: Topology, listener: Listener, suites: tuple[int, ...]
 ) -> None:
     """A client that has nothing better gets no connection rather than a weak one."""
-    places = listener.places(topology)
+    listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello(suites, TLS_1_3)
-    found = {place: _tls_hello.alert(listener, place, offered) for place in places}
-    assert found == dict.fromkeys(places, _tls_hello.HANDSHAKE_FAILURE)
+    found = {place: _tls_hello.alert(listener, place, offered) for place in listen_addresses}
+    assert found == dict.fromkeys(listen_addresses, _tls_hello.HANDSHAKE_FAILURE)

@@ -28,10 +28,12 @@ def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) ->
     """Signed by its plane, for its node, with the inventory's names and usages, nothing more."""
     tls = _matrix.context(cluster.home, listener)
     specs = {c.name: c for c in certificates(cluster.topology) if c.plane == listener.server_plane}
-    for place in listener.places(cluster.topology):
+    for place in listener.listen_addresses(cluster.topology):
         with inside(tls, listener, place) as connection:
             shown = x509.load_der_x509_certificate(connection.getpeercert(binary_form=True) or b"")
-        wanted = [specs[name] for name in listener.shows(cluster.topology, place.node)]
+        wanted = [
+            specs[name] for name in listener.server_certificates(cluster.topology, place.node)
+        ]
         assert any(not [*policy.leaf_differences(shown, spec)] for spec in wanted), place
 
 
@@ -39,7 +41,7 @@ def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) ->
 def test_other_plane_does_not_vouch(cluster: Cluster, listener: Listener, plane: str) -> None:
     """A client that trusts another plane alone does not speak to this listener."""
     tls = ssl.create_default_context(cafile=str(cluster.home.pki / plane / "ca.crt"))
-    for place in listener.places(cluster.topology):
+    for place in listener.listen_addresses(cluster.topology):
         with (
             pytest.raises(ssl.SSLCertVerificationError, match=UNKNOWN),
             inside(tls, listener, place),

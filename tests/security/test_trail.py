@@ -18,7 +18,7 @@ from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe.trail import Act
+from citadelle.observe.trail import Event
 from tests.laboratory import PG, PGBOUNCER
 from tests.operator import invoke
 from tests.probes import trail as trails
@@ -52,7 +52,7 @@ BREAKOUT = "x\n2026-01-01 00:00:00 UTC LOG:  forged\x1b[2J"
 class Trail:
     """All that was traced meanwhile; ``marker`` is in what the superuser read."""
 
-    acts: tuple[Act, ...]
+    acts: tuple[Event, ...]
     marker: str
 
 

@@ -21,7 +21,7 @@ from citadelle.lab.wire import collector
 from citadelle.lab.wire.scenario import TABLE
 from citadelle.model.cluster import Cluster
 from citadelle.observe import trail
-from citadelle.observe.trail import Act
+from citadelle.observe.trail import Event
 from tests.laboratory import PG
 from tests.operator import change_env
 from tests.probes import trail as trails
@@ -85,7 +85,7 @@ def _run(copy: Cluster, statements: Sequence[str], account: str = "app") -> None
 
 
 @pytest.fixture(scope="module")
-def acts(copy: Cluster) -> tuple[Act, ...]:
+def acts(copy: Cluster) -> tuple[Event, ...]:
     """Read records in every way, then the trail."""
     since = datetime.now(UTC)
     _run(copy, [TABLES, *WAYS.values(), SAMPLES])
@@ -97,7 +97,7 @@ def acts(copy: Cluster) -> tuple[Act, ...]:
 
 
 @pytest.mark.parametrize("number", [*WAYS, 1015])
-def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Act, ...], number: int) -> None:
+def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Event, ...], number: int) -> None:
     """By name and address, and with the record's number: in the statement or its parameter."""
     uses = [a for a in acts if PATIENTS in a.target and a.kind in ("lecture", "écriture")]
     found = [a for a in uses if str(number) in a.text or a.entry.get("truncated")]
@@ -106,7 +106,7 @@ def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Act, ...], number:
     assert {a.entry["remote_host"] for a in found} == {str(copy.topology.gateway_address("front"))}
 
 
-def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Act, ...]) -> None:
+def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Event, ...]) -> None:
     """Of a SECURITY DEFINER function pgAudit leaves out what it reads, but not its call."""
     (act,) = [a for a in acts if "lit(1014)" in a.text]
 
@@ -114,7 +114,7 @@ def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Act, ..
     assert (act.kind, act.target) == ("fonction", "EXECUTE public.lit")
 
 
-def test_reader_of_samples_is_traced(acts: tuple[Act, ...]) -> None:
+def test_reader_of_samples_is_traced(acts: tuple[Event, ...]) -> None:
     """PostgreSQL keeps values of each table for its planner, and shows them to its owner."""
     assert [a.target for a in acts if a.text == SAMPLES] == ["SELECT pg_catalog.pg_statistic"]
 
@@ -153,7 +153,7 @@ def test_trace_runs_no_code_of_the_application(copy: Cluster, renamed: str) -> N
 
 
 @pytest.mark.xfail(strict=True, reason="pgAudit ne trace pas TRUNCATE d'une table nommée")
-def test_emptying_is_traced(acts: tuple[Act, ...]) -> None:
+def test_emptying_is_traced(acts: tuple[Event, ...]) -> None:
     """Known gap: only TRACE_WRITES=toutes sees it."""
     assert [a for a in acts if "TRUNCATE" in a.target]
 
@@ -177,7 +177,7 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
 @pytest.fixture(scope="module")
 def house(copy: Cluster) -> Iterator[None]:
     """Listen as the site's collector does."""
-    with collector.listening(copy):
+    with collector.log_collector(copy):
         yield
 
 
@@ -187,9 +187,9 @@ def test_collector_has_what_a_stolen_pod_erases(copy: Cluster, node: str) -> Non
     """Who is PostgreSQL's own account there removes its files: they have left already."""
     words = f"probe_{node}"
     postgres.run_sql(copy.topology, node, f"SELECT '{words}';")
-    collector.wait(copy, words)
+    collector.wait_for_log(copy, words)
     container = copy.topology.container(node)
     engine.execute(container, "sh", "-c", "rm /var/log/citadelle/*.json")
     postgres.run_sql(copy.topology, node, "SELECT pg_rotate_logfile();")
 
-    assert words in collector.received(copy)
+    assert words in collector.received_logs(copy)

@@ -10,7 +10,7 @@ import json
 import pytest
 
 from citadelle.base.pages import REPORTS
-from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.summary import OBSERVED_FLOWS
 from citadelle.lab.wire.verdict import Result
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.flows import Flow
@@ -28,7 +28,7 @@ def test_wire_shows_nothing_wrong(wire: Result) -> None:
     assert wire.problems == ()
 
 
-@pytest.mark.parametrize("flow", WATCHED, ids=_label)
+@pytest.mark.parametrize("flow", OBSERVED_FLOWS, ids=_label)
 def test_flow_is_exercised_and_encrypted(wire: Result, flow: Flow) -> None:
     """The scenario spoke over every row of the table, and no stream of it is at fault."""
     (row,) = [row for row in wire.rows if row.flow == flow]

@@ -72,7 +72,7 @@ def moved(arena, loops):
         "etcd3": {"disks": {"data": rest}},
         "backup1": {"disks": {"repository": rest}},
     }
-    arena.home.machines.write_text(inventory.fill(before, changes))
+    arena.home.machines.write_text(inventory.fill_example(before, changes))
     try:
         (loops[1].path / "paie.xls").touch()
         assert "d'autres données (paie.xls)" in refused(arena, "up")
@@ -140,7 +140,7 @@ def test_restored_in_place_with_its_wal_elsewhere(moved, loops):
         target = now + timedelta(seconds=1)
         rw.execute("SELECT pg_sleep_until(%s)", [target + timedelta(seconds=0.1)])
         rw.execute("DELETE FROM public.disques")
-    sentence = f"revenir au {repository.shown(target, cluster.settings)}\n"
+    sentence = f"revenir au {repository.format_time(target, cluster.settings)}\n"
     succeed(cluster, "restore", "--to", target.isoformat(), stdin=sentence)
     restored = wal / (data / "pgdata/pg_wal").readlink().name
 

@@ -62,7 +62,7 @@ class Bench:
     def confined(self):
         """Return a container on pg1's data, and on its WAL if that has a volume."""
         options = [f"--volume={NAME}_data-pg1:/v", *labels(self.cluster()), "--cpu-shares=2"]
-        if "wal-pg1" in self.store.places():
+        if "wal-pg1" in self.store.locations():
             options.append(f"--volume={NAME}_wal-pg1:/var/lib/wal")
         rights = ("CHOWN", "DAC_OVERRIDE", "FOWNER")
         return Confined(self.pod, user=0, rights=rights, options=options)
@@ -115,7 +115,7 @@ def other(tmp_path):
 @pytest.fixture
 def bench(home, pod, one, other, monkeypatch):
     """pg1's data, filled, in the engine; `destroy` leaves nothing of them on any disk."""
-    monkeypatch.setattr(keeper, "image", lambda _cluster, machine: LocatedName(pod, machine))
+    monkeypatch.setattr(keeper, "pod_image", lambda _cluster, machine: LocatedName(pod, machine))
     made = Bench(home, pod)
     made.store.create("data-pg1", "", confined.labels(made.cluster()))
     try:
@@ -147,8 +147,8 @@ def test_there_elsewhere_and_back(bench, one, other):
         assert bench.dangling() == []
     assert [*one.path.glob(f"{NAME}/ancien-*-data-pg1/pgdata/table")]
     disk_moves.forget(bench.cluster())
-    disk_moves.tidy(bench.cluster())
-    assert [*bench.store.places()] == ["data-pg1"]
+    disk_moves.clean_up(bench.cluster())
+    assert [*bench.store.locations()] == ["data-pg1"]
     assert not [*one.path.glob(f"{NAME}*")]
     assert bench.sh(CONTENT) == before
 
@@ -182,7 +182,7 @@ def test_killed_after_each_step(bench, one, monkeypatch):
                 bench.up(**paths)
                 break
             print(dead.pop())
-            if "bascule-data-pg1" in bench.store.places():
+            if "bascule-data-pg1" in bench.store.locations():
                 with pytest.raises(CitadelleError, match="inachevé"):
                     disk_checks.refuse_unfinished(bench.cluster(**paths), ["pg1"])
                 assert not [name for name in bench.dangling() if "_ancien" in name]
@@ -211,7 +211,7 @@ def test_unfit_paths_are_refused(bench, one, other):
     shutil.rmtree(other.path / NAME)
     bench.sh("head -c 40000000 /dev/zero > /v/pgdata/grande")
     refused("nécessaires", other)
-    assert bench.store.places() == {"data-pg1": ""}
+    assert bench.store.locations() == {"data-pg1": ""}
 
 
 def test_failed_copy_leaves_the_node_running_where_it_was(bench, one):
@@ -222,7 +222,7 @@ def test_failed_copy_leaves_the_node_running_where_it_was(bench, one):
         bench.up(data=one)
 
     assert engine.api.inspect("container", f"{NAME}-pg1")[0]["State"]["Running"]
-    assert bench.store.places()["data-pg1"] == ""
+    assert bench.store.locations()["data-pg1"] == ""
 
 
 def test_unmounted_disk_starts_nothing(bench, one):
@@ -254,7 +254,7 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
     """After `docker system prune --volumes`, or on a machine that was installed again."""
     before, cluster = bench.sh(CONTENT), bench.cluster(data=one)
     bench.up(data=one)
-    engine.cli.docker("rm", *keeper.found(NAME, bench.store.ca, [bench.store.machine]))
+    engine.cli.docker("rm", *keeper.find(NAME, bench.store.ca, [bench.store.machine]))
     engine.cli.docker("volume", "rm", f"{NAME}_data-pg1")
     with pytest.raises(CitadelleError, match=r"disks\.accept pg1"):
         bench.up(data=one)
@@ -272,5 +272,5 @@ def test_down_leaves_nothing_to_prune(bench):
     assert bench.dangling() == []
     assert not engine.cli.docker("ps", "-qf", f"name={NAME}")
     bench.start()
-    disk_moves.tidy(bench.cluster())
-    assert keeper.found(NAME, bench.store.ca, [bench.store.machine]) == []
+    disk_moves.clean_up(bench.cluster())
+    assert keeper.find(NAME, bench.store.ca, [bench.store.machine]) == []

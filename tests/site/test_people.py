@@ -119,7 +119,7 @@ def test_no_password_is_in_the_log_or_in_the_rules(site):
 
 def test_hanging_directory_holds_nobody_else(site, ldap):
     """More people than may wait: every one is refused, and applications enter meanwhile."""
-    crowd = 2 * directory.waiting(site.cluster.topology)
+    crowd = 2 * directory.max_pending_logins(site.cluster.topology)
     with ldap.hanging():
         with ThreadPoolExecutor(crowd) as pool:
             people = [pool.submit(refusal, site) for _ in range(crowd)]
@@ -197,7 +197,7 @@ def test_dba_has_no_other_power(site, order):
 
 def test_superuser_session_names_its_operator(site):
     """Also in another database, and after it has taken another application_name."""
-    who = trail.signature().removeprefix(trail.OPERATOR)
+    who = trail.operator_application_name().removeprefix(trail.OPERATOR)
     typed = "\\c app\nSET application_name = 'autre';\nSELECT 'signé';\n"
     site.task("psql", "--path", "superuser", stdin=typed)
 

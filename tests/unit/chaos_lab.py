@@ -15,7 +15,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.lab.faults import run
 from citadelle.lab.faults.fault import Fault, FaultContext
-from citadelle.lab.faults.judge import Answer, Judge, Sample
+from citadelle.lab.faults.judge import Answer, Sample, SplitBrainDetector
 from citadelle.lab.faults.outcome import EndpointStats, Outcome, ProbeStats
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import ErrorClass, Gap, Result
@@ -135,7 +135,7 @@ class Lab:
     def __init__(self, *health: list[str]) -> None:
         self.health = list(health)
         self.journal: list[str] = []
-        self.judge = Judge()
+        self.judge = SplitBrainDetector()
         # A probe that nobody ever answers.
         self.blind = ""
         self.loads = SimpleNamespace(
@@ -157,10 +157,10 @@ class Lab:
         return self.health.pop(0) if len(self.health) > 1 else self.health[0]
 
     @contextmanager
-    def watching(self) -> Iterator[Judge]:
+    def watching(self) -> Iterator[SplitBrainDetector]:
         """See enough acknowledged writes at once."""
         self.journal.append("veilleur")
-        self.judge = judge = Judge((*PG, *HAPROXY))
+        self.judge = judge = SplitBrainDetector((*PG, *HAPROXY))
         for n in range(run.BASELINE_WRITES):
             judge.add(Sample("pg1", n, n + 0.1, Answer.ACKNOWLEDGED, "pg1", 1))
         for probe in {*PG, *HAPROXY} - {"pg1", self.blind}:

@@ -15,7 +15,7 @@ from citadelle.base.workspace import Home
 from citadelle.model import env as env_
 from citadelle.model import settings
 from citadelle.model.catalog import catalog_file
-from citadelle.model.cluster import Cluster, described
+from citadelle.model.cluster import Cluster, validated_topology
 from citadelle.model.env import env_file
 from citadelle.model.topology import Topology, inventory
 
@@ -150,7 +150,7 @@ def machines(**changes: object) -> str:
         name: PLACES.get(name, {}) | change if isinstance(change, dict) else change
         for name, change in changes.items()
     }
-    return inventory.fill(EXAMPLE, merged)
+    return inventory.fill_example(EXAMPLE, merged)
 
 
 # What is described is frozen: most tests take the same few.
@@ -170,7 +170,7 @@ def _parsed(overrides: dict[str, object]) -> Topology:
     changes = {name: value for name, value in overrides.items() if not name.isupper()}
     declared = catalog_file.parse(str(changes.pop("databases", "")))
     found = replace(env_file.parse(env(**variables)), declared=declared)
-    return described(found, inventory.parse(machines(**changes)))
+    return validated_topology(found, inventory.parse(machines(**changes)))
 
 
 def cluster(home: Home = NOWHERE, **overrides: object) -> Cluster:

@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.apply.switchover import pause, resume_timer, transactions
 from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import Order
+from citadelle.clients.pgbouncer import AdminCommand
 from tests.laboratory import PGBOUNCER
 from tests.unit.factory import CLUSTER
 
@@ -44,7 +44,9 @@ class Scene:
         """Open a console."""
         return Console(self, pooler)
 
-    def give(self, orders: Sequence[Order], _seconds: float, _idle: object = ()) -> list[Order]:
+    def give(
+        self, orders: Sequence[AdminCommand], _seconds: float, _idle: object = ()
+    ) -> list[AdminCommand]:
         """Pause what is asked."""
         for order in orders:
             self.events.append(f"{order.text} {order.database.pooler}")
@@ -126,10 +128,10 @@ def install(monkeypatch: pytest.MonkeyPatch) -> Scene:
         return Switch(scene)
 
     monkeypatch.setattr(pgbouncer, "console", scene.console)
-    monkeypatch.setattr(pgbouncer, "give", scene.give)
+    monkeypatch.setattr(pgbouncer, "send_commands", scene.give)
     monkeypatch.setattr(resume_timer, "arm", arm)
     monkeypatch.setattr(resume_timer, "wait_ended", lambda _: None)
-    monkeypatch.setattr(transactions, "finder", lambda *_, **_k: list)
+    monkeypatch.setattr(transactions, "transaction_finder", lambda *_, **_k: list)
     monkeypatch.setattr(pause, "QUIET_SECONDS", 0.05)
     return scene
 

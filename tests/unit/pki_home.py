@@ -11,7 +11,7 @@ from cryptography import x509
 from citadelle import pki
 from citadelle.base.workspace import Home
 from citadelle.model.topology import certificate_specs
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from tests.unit import factory
 from tests.unit.factory import CLUSTER
 
@@ -26,7 +26,7 @@ def issue(path: Path) -> Home:
     return home
 
 
-def label(spec: Certificate) -> str:
+def label(spec: CertificateSpec) -> str:
     """Name a certificate, also in pytest's output."""
     return f"{spec.plane}/{spec.name}"
 

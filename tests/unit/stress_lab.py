@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import psycopg
 
-from citadelle.lab.load.ledger import Book
+from citadelle.lab.load.ledger import LedgerFile
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.pace import Pace
 from citadelle.lab.load.recorder import Recorder
@@ -95,7 +95,7 @@ def client(plan: LoadPlan, cluster: Cluster, directory: Path) -> LedgerClient:
     """Return the only client of a cluster, with a book of its own."""
     recorder = Recorder(writes=plan.writes, clock=cluster.clock)
     pace = Pace(plan, cluster.clock)
-    return LedgerClient(pace, cluster, recorder, uuid.uuid4(), Book(directory / "book", 0))
+    return LedgerClient(pace, cluster, recorder, uuid.uuid4(), LedgerFile(directory / "book", 0))
 
 
 def result(**changes: Any) -> Result:  # noqa: ANN401  # passed on

@@ -64,7 +64,7 @@ def entry(name: str) -> str:
 
 def test_page_is_current(write_golden: bool) -> None:
     """Every task and every option is listed, and nothing that went away."""
-    jobs = usage.by_job(namespace).items()
+    jobs = usage.by_topic(namespace).items()
     expected = HEAD + "".join(f"\n## {job}\n\n{''.join(map(entry, names))}" for job, names in jobs)
     if write_golden:
         PAGE.write_text(expected, encoding="utf-8")

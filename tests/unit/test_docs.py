@@ -217,7 +217,10 @@ def test_capabilities() -> None:
         for names, _, capabilities in table(SECURITY, "Les conteneurs")
         for name in re.findall(r"`([\w-]+)`", names)
     }
-    expected = {re.sub(r"\d", "N", row.name): row.rights.added for row in rights.expected(TOPOLOGY)}
+    expected = {
+        re.sub(r"\d", "N", row.name): row.rights.added
+        for row in rights.expected_containers(TOPOLOGY)
+    }
 
     assert written == expected
 
@@ -255,7 +258,12 @@ def test_flows() -> None:
 def _listener(listener: Listener) -> tuple[str, ...]:
     plane = f"`{listener.client_plane}`" if listener.client_plane else "aucune autorité"
     port = f"`{listener.port}`" + (" sur `pool`" if listener.network == "pool" else "")
-    return (port, f"`{listener.server_plane}`", f"{plane}, {listener.demand}", str(listener.guard))
+    return (
+        port,
+        f"`{listener.server_plane}`",
+        f"{plane}, {listener.client_auth}",
+        str(listener.guard),
+    )
 
 
 def test_doors() -> None:

@@ -78,12 +78,12 @@ def home_of(release, path, without=""):
     home = Home(path)
     lines = [f"{line}\n" for line in release["env"] if not line.startswith(f"{without}=")]
     home.env_file.touch(0o600)
-    home.env_file.write_text(env.fill("".join(lines), {}))
+    home.env_file.write_text(env.fill_example("".join(lines), {}))
     for plane in ("server",) if release is FORMAT_1 else ("server", "backup"):
         (home.pki / plane).mkdir(parents=True)
         (home.pki / plane / "ca.crt").touch()
     if release is not FORMAT_1:
-        env.place(home)
+        env.create_inventory(home)
     return home
 
 
@@ -105,7 +105,7 @@ def test_format_1_means_the_same_before_and_after_its_migration(tmp_path, tuned)
     text, read = home.env_file.read_text(), Cluster.load(home)
     assert (home.env_file.read_text(), home.machines.exists()) == (text, False)
 
-    env.complete(home)
+    env.migrate(home)
     migrated = Cluster.load(home)
     drawn = {name.lower(): migrated.settings.secrets()[name] for name in migration.LATER_SECRETS}
 
@@ -120,7 +120,7 @@ def test_missing_variable_takes_its_default(tmp_path, name):
     home = home_of(FORMAT_2, tmp_path, without=name)
     read = Cluster.load(home)
 
-    assert name in env.complete(home)[0]
+    assert name in env.migrate(home)[0]
     assert read == Cluster.load(home)
 
 
@@ -137,7 +137,7 @@ def test_secret_in_use_is_never_drawn_again(tmp_path, name):
     """Nor does the cluster get another name."""
     home = home_of(FORMAT_2, tmp_path, without=name)
     text = home.env_file.read_text()
-    for command in (Cluster.load, env.complete):
+    for command in (Cluster.load, env.migrate):
         with pytest.raises(CitadelleError, match=f"il manque {name}, "):
             command(home)
 
@@ -147,7 +147,7 @@ def test_secret_in_use_is_never_drawn_again(tmp_path, name):
 def test_format_1_put_back_over_a_cluster_with_backups(tmp_path):
     """Another BACKUP_KEY would not open them."""
     home = home_of(FORMAT_2, tmp_path)
-    home.env_file.write_text(env.fill("\n".join(FORMAT_1["env"]), {}))
-    for command in (Cluster.load, env.complete):
+    home.env_file.write_text(env.fill_example("\n".join(FORMAT_1["env"]), {}))
+    for command in (Cluster.load, env.migrate):
         with pytest.raises(CitadelleError, match="BACKUP_KEY"):
             command(home)

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from citadelle.lab.wire.canaries import PROXY_V2
-from citadelle.lab.wire.judgement import Fault, Judgement
-from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.judgement import Fault, StreamVerdict
+from citadelle.lab.wire.summary import OBSERVED_FLOWS
 from citadelle.lab.wire.verdict import Result, analyse
 from citadelle.model.network.flows import Flow
 from citadelle.model.topology.networks import NETWORKS
@@ -47,7 +47,7 @@ def witness(network: str) -> list[bytes]:
     return t.open().up(PROXY_V2 + CANARY).down(PROXY_V2 + CANARY).close().frames
 
 
-def correct(flows: Sequence[Flow] = WATCHED) -> dict[str, list[bytes]]:
+def correct(flows: Sequence[Flow] = OBSERVED_FLOWS) -> dict[str, list[bytes]]:
     """Return, per network, a stream of each flow and the witness."""
     return {
         network: [f for flow in flows if flow.network == network for f in exercise(flow)]
@@ -60,7 +60,7 @@ def judged(
     directory: Path,
     more: Mapping[str, list[bytes]] | None = None,
     frames: Mapping[str, list[bytes]] | None = None,
-    expected: Sequence[Flow] = WATCHED,
+    expected: Sequence[Flow] = OBSERVED_FLOWS,
 ) -> Result:
     """Return the verdict on these frames, by default a correct cluster's, and some more."""
     base = correct() if frames is None else frames
@@ -73,7 +73,7 @@ def judged(
     return analyse(TOPOLOGY, paths, CANARIES, WITNESS_PORT, expected)
 
 
-def last(result: Result, network: str) -> Judgement:
+def last(result: Result, network: str) -> StreamVerdict:
     """Return the judgement on the last stream of a network."""
     return [v for v in result.streams if v.place.network == network][-1]
 

@@ -21,7 +21,7 @@ def installed() -> str | None:
 
 def check(cluster: Cluster, alert: str, password: str = "") -> int:
     """Return the state of one alert's service: OK or CRITICAL."""
-    text = alerts.checks(cluster)
+    text = alerts.nagios_config(cluster)
     service = re.search(rf"check_command +\w\S*!{alert}$", text, re.MULTILINE)
     command = re.search(r"command_line +(.+)", text)
     address = re.search(r"address +(\S+)", text)

@@ -26,7 +26,7 @@ from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.snapshot import NO_STANDBY, Status
 
 
-def machine(cluster: Cluster, name: str) -> Machine:
+def require_drainable(cluster: Cluster, name: str) -> Machine:
     """Return the machine of this name; CitadelleError unless the cluster can do without it."""
     topology = cluster.topology
     if not topology.several:
@@ -45,7 +45,7 @@ def machine(cluster: Cluster, name: str) -> Machine:
     return known[name]
 
 
-def begun(name: str) -> Maintenance:
+def new_record(name: str) -> Maintenance:
     """Return the record of a maintenance that begins now."""
     who = f"{getpass.getuser()}@{socket.gethostname()}"
     return Maintenance(name, who, datetime.now(UTC).isoformat(timespec="seconds"))
@@ -53,7 +53,7 @@ def begun(name: str) -> Maintenance:
 
 def plan(cluster: Cluster, name: str) -> list[Action]:
     """Return the remaining actions of a drain; raise CitadelleError if it must not be done."""
-    machine(cluster, name)
+    require_drainable(cluster, name)
     dr_state.refuse(cluster.home, "Vider une machine")
     if (state := maintenance_state.read(cluster)) and state.machine != name:
         raise CitadelleError(f"Une machine à la fois. {state}.")
@@ -68,23 +68,23 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
         raise CitadelleError(
             f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
         )
-    remote = maintenance_plan.stand_ins(cluster.topology, name)
+    remote = maintenance_plan.substitute_standbys(cluster.topology, name)
     if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     return [*planner.with_unlogged(cluster, replace(found, actions=actions)).actions]
 
 
-def drain(roll: OperationContext, state: Maintenance, hours: int) -> None:
+def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
     """Move the service off a machine, stop its nodes, and silence their alerts for ``hours``."""
-    cluster, name = roll.cluster, state.machine
+    cluster, name = operation.cluster, state.machine
     actions = plan(cluster, name)
     planner.show(actions)
     maintenance_state.write(cluster, replace(state, resuming=False))
     try:
         alerts.silence_machine(cluster, name, 60 * hours)
         for action in actions:
-            dispatch.act(roll, [action])
-        with roll.steps.step(f"Le cluster sert sans {name}"):
+            dispatch.act(operation, [action])
+        with operation.steps.step(f"Le cluster sert sans {name}"):
             wait_until(lambda: _undrained(cluster, name), "Maintenance", BACK_SECONDS)
     except CitadelleError as error:
         raise CitadelleError(
@@ -124,7 +124,7 @@ def recorded(cluster: Cluster, name: str) -> Maintenance | None:
             raise CitadelleError(
                 f"{error}\nNommez la machine : « invoke machines.resume NOM »."
             ) from None
-    raise _start_at_once(cluster, _starts(cluster, machine(cluster, name).name)[1], name)
+    raise _start_at_once(cluster, _starts(cluster, require_drainable(cluster, name).name)[1], name)
 
 
 def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
@@ -137,9 +137,9 @@ def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> Citade
     )
 
 
-def resume(roll: OperationContext, state: Maintenance) -> None:
+def resume(operation: OperationContext, state: Maintenance) -> None:
     """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
-    cluster, topology, name = roll.cluster, roll.cluster.topology, state.machine
+    cluster, topology, name = operation.cluster, operation.cluster.topology, state.machine
     seen, actions = _starts(cluster, name)
     maintenance_state.write(cluster, replace(state, resuming=True))
     if "absent" in (seen.containers[node] for node in maintenance_state.nodes_of(topology, name)):
@@ -147,17 +147,19 @@ def resume(roll: OperationContext, state: Maintenance) -> None:
     if not seen.leader:
         raise _start_at_once(cluster, actions, name)
     for action in actions:
-        dispatch.act(roll, [action])
-    with roll.steps.step("Réplication synchrone habituelle"):
+        dispatch.act(operation, [action])
+    with operation.steps.step("Réplication synchrone habituelle"):
         switchover.await_preferred(cluster, Patroni(cluster).require_leader())
         for node in cluster.pg:
             if not topology.sync_priority(node):
                 node_maintenance.allow_synchronous(cluster, node, allowed=False)
-    with roll.steps.step(f"{name} de retour, cluster sain"):
+    with operation.steps.step(f"{name} de retour, cluster sain"):
         readiness.wait_healthy(cluster, BACK_SECONDS)
     if topology.is_remote(leader := Patroni(cluster).require_leader()):
-        roll.notes.append(f"Le primaire, {leader}, est distant : « invoke switchover » le ramène.")
-    etcd_leader.keep_apart(cluster, roll.steps)
-    vip.wait(cluster, roll.steps)
+        operation.notes.append(
+            f"Le primaire, {leader}, est distant : « invoke switchover » le ramène."
+        )
+    etcd_leader.place_leader(cluster, operation.steps)
+    vip.wait_vip(cluster, operation.steps)
     # Keep the silence for one more minute, until Prometheus sees that the alerts are over.
     alerts.silence_machine(cluster, name, 1)

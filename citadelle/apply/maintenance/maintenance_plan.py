@@ -16,7 +16,7 @@ from citadelle.observe.snapshot import NO_STANDBY, Status
 STOPPING = ("watch", "pg", "vip", "pgbouncer", "haproxy", "backup", "etcd")
 STARTING = ("etcd", "backup", "pg", "haproxy", "pgbouncer", "vip", "watch")
 STOPPED = ("created", "exited")
-AWAY = EFFECTS | {
+STOP_EFFECTS = EFFECTS | {
     "vip": VIP_MOVES,
     "haproxy": "ses sessions directes sont coupées",
     "backup": "rien ; ni sauvegarde ni archivage : le WAL attend sur les nœuds",
@@ -53,7 +53,7 @@ def problems_elsewhere(seen: Status, machine: str) -> list[str]:
     return [one for one in seen.problems() if not one.startswith((f"{machine} :", *nodes, *alone))]
 
 
-def stand_ins(topology: Topology, machine: str) -> list[str]:
+def substitute_standbys(topology: Topology, machine: str) -> list[str]:
     """Return the remote standbys that must be allowed to be synchronous during the maintenance."""
     left = without(topology, nodes_of(topology, machine)).pg
     remote = [node for node in left if not topology.sync_priority(node)]
@@ -64,13 +64,13 @@ def drain(seen: Status, machine: str) -> Iterator[Action]:
     """Yield the remaining actions that stop everything on a machine."""
     topology, reason = seen.topology, f"maintenance de {machine}"
     synchronous = {member.name for member in seen.members if member.role == "sync_standby"}
-    if not synchronous & {*(remote := stand_ins(topology, machine))}:
+    if not synchronous & {*(remote := substitute_standbys(topology, machine))}:
         yield from (Action(Kind.SYNCHRONOUS, node, reason, REMOTE_WAIT) for node in remote)
     if seen.leader and seen.leader in nodes_of(topology, machine):
         yield Action(Kind.SWITCHOVER, seen.leader, reason, WRITERS_CUT)
     for kind, target, names in _parts(topology, machine, STOPPING):
         if left := tuple(n for n in names if seen.containers[n] not in (*STOPPED, "absent")):
-            effect = AWAY[kind]
+            effect = STOP_EFFECTS[kind]
             if kind == "pg" and len(topology.pg[1:]) == 1:
                 effect += " ; le primaire reste sans réplica"
             yield Action(Kind.STOP, target, reason, effect, containers=left)
@@ -83,7 +83,7 @@ def resume(seen: Status, machine: str) -> Iterator[Action]:
             yield Action(Kind.RESUME, target, f"arrêté sur {machine}", containers=left)
 
 
-def meanwhile(seen: Status) -> Iterator[Action]:
+def repairs(seen: Status) -> Iterator[Action]:
     """Yield the repairs of the other machines during a maintenance; changes wait for its end."""
     drained = seen.topology.machine(seen.drained[0])
     for machine in seen.topology.machines:

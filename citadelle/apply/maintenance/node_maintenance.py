@@ -11,7 +11,7 @@ from citadelle.apply.nodes import etcd_leader, node_restart
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
-from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
@@ -30,16 +30,16 @@ DISK_SECONDS = 600
 ADVICE = "Voir « invoke status »."
 
 
-def act(roll: OperationContext, action: Action) -> None:
+def act(operation: OperationContext, action: Action) -> None:
     """Carry out an action of one of `KINDS`."""
     if action.kind is Kind.STOP:
-        _stop(roll, action)
+        _stop(operation, action)
     elif action.kind is Kind.RESUME:
-        with roll.steps.step(f"{action.target} : démarrage"):
-            _start(roll.cluster, action)
+        with operation.steps.step(f"{action.target} : démarrage"):
+            _start(operation.cluster, action)
     else:
-        with roll.steps.step(f"{action.target} peut devenir synchrone"):
-            allow_synchronous(roll.cluster, action.target, allowed=True)
+        with operation.steps.step(f"{action.target} peut devenir synchrone"):
+            allow_synchronous(operation.cluster, action.target, allowed=True)
 
 
 def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
@@ -62,26 +62,28 @@ def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
     wait_until(missing, f"{node}, réplica synchrone", BACK_SECONDS, ADVICE)
 
 
-def _stop(roll: OperationContext, action: Action) -> None:
-    cluster, node = roll.cluster, action.target
+def _stop(operation: OperationContext, action: Action) -> None:
+    cluster, node = operation.cluster, action.target
     if node in action.containers:
         if node in cluster.pg:
-            node_restart.retire_replica(roll, node)
+            node_restart.retire_replica(operation, node)
         elif node in cluster.pgbouncer and pgbouncer.listens(cluster.topology, node):
-            node_restart.restart(roll, action)
+            node_restart.restart(operation, action)
         elif node in cluster.haproxy:
-            _stop_balancer(roll, node)
+            _stop_balancer(operation, node)
         elif node in cluster.etcd and Etcd(cluster).member(node).leader:
-            etcd_leader.lead(cluster, min({*cluster.etcd} - {node}, key=cluster.topology.is_remote))
-    with roll.steps.step(f"{node} : arrêt"):
+            etcd_leader.transfer_leadership(
+                cluster, min({*cluster.etcd} - {node}, key=cluster.topology.is_remote)
+            )
+    with operation.steps.step(f"{node} : arrêt"):
         bootstrap.stop_in_order(cluster, action.containers)
     if node.endswith("-vip"):
-        vip.wait(cluster, roll.steps)
+        vip.wait_vip(cluster, operation.steps)
 
 
-def _stop_balancer(roll: OperationContext, node: str) -> None:
+def _stop_balancer(operation: OperationContext, node: str) -> None:
     """Stop a load balancer during a pause, if a pooler of another machine goes through it."""
-    topology = roll.cluster.topology
+    topology = operation.cluster.topology
     left = maintenance_plan.without(topology, nodes_of(topology, topology.machine(node).name))
 
     def uses(pooler: str) -> bool:
@@ -91,16 +93,18 @@ def _stop_balancer(roll: OperationContext, node: str) -> None:
         return len(near) != 1 or node in near
 
     if any(map(uses, left.pgbouncer)):
-        wait = Wait(roll.patience, sessions=True)
-        with pause.paused(replace(roll.cluster, topology=left), roll.steps, wait=wait) as held:
-            bootstrap.stop_in_order(roll.cluster, [node])
-        roll.note(held)
+        wait = DrainOptions(operation.drain_timeout, sessions=True)
+        with pause.paused(
+            replace(operation.cluster, topology=left), operation.steps, wait=wait
+        ) as held:
+            bootstrap.stop_in_order(operation.cluster, [node])
+        operation.note(held)
 
 
 def _start(cluster: Cluster, action: Action) -> None:
     """Start a node's containers, the pause container first, and wait until the node serves."""
     topology, node, patroni = cluster.topology, action.target, Patroni(cluster)
-    wait_until(lambda: _diskless(cluster, action.containers), node, DISK_SECONDS, poll=3)
+    wait_until(lambda: _try_start(cluster, action.containers), node, DISK_SECONDS, poll=3)
     if node in cluster.pg:
 
         def missing() -> str | None:
@@ -114,11 +118,13 @@ def _start(cluster: Cluster, action: Action) -> None:
         alone = maintenance_plan.without(topology, [n for n in cluster.haproxy if n != node])
         routing = haproxy.Routing(replace(cluster, topology=alone))
         wait_until(
-            lambda: haproxy.unsettled(routing.routes(), patroni.leader() or ""), node, BACK_SECONDS
+            lambda: haproxy.routing_problem(routing.routes(), patroni.leader() or ""),
+            node,
+            BACK_SECONDS,
         )
 
 
-def _diskless(cluster: Cluster, names: Iterable[str]) -> str | None:
+def _try_start(cluster: Cluster, names: Iterable[str]) -> str | None:
     try:
         engine.containers.start(*map(cluster.topology.container, names))
     except CitadelleError as error:

@@ -25,7 +25,7 @@ from citadelle.observe.operations.maintenance_state import Maintenance
 ANSWER_SECONDS, POLL_SECONDS = 20, 2
 
 
-def remaining(cluster: Cluster, only: str = "") -> list[Machine]:
+def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
     """Return the machines to reboot, the primary's last; CitadelleError if one must not be."""
     topology, state = cluster.topology, maintenance_state.read(cluster)
     if state and only != state.machine and (only or not state.boot):
@@ -35,30 +35,34 @@ def remaining(cluster: Cluster, only: str = "") -> list[Machine]:
     else:
         last = topology.machine(Patroni(cluster).require_leader())
         names = [one.name for one in sorted(topology.machines, key=lambda one: one == last)]
-    machines = [maintenance.machine(cluster, name) for name in names]
+    machines = [maintenance.require_drainable(cluster, name) for name in names]
     for machine in machines:
-        if not machine.ssh or _boot(machine) == _boot(Machine("ici")):
+        if not machine.ssh or _boot_id(machine) == _boot_id(Machine("ici")):
             raise CitadelleError(
                 f"{machine.name} est ce poste : « invoke machines.drain {machine.name} », reboot, "
                 "« invoke machines.resume » ; pour les autres, --machine."
             )
         facts = survey.facts_of(machine)
-        if problems := " ; ".join((*hardening.latent(facts), *hardening.blocking(facts))):
+        if problems := " ; ".join(
+            (*hardening.latent_problems(facts), *hardening.hardening_blockers(facts))
+        ):
             raise CitadelleError(f"{machine.name} : {problems}. Rien n'a été touché.")
     return machines
 
 
-def await_last(roll: OperationContext, minutes: int) -> None:
+def await_last_reboot(operation: OperationContext, minutes: int) -> None:
     """Wait for the machine that an interrupted run may have left rebooting."""
-    if (state := maintenance_state.read(roll.cluster)) and state.boot:
-        _await(roll, maintenance.machine(roll.cluster, state.machine), "", minutes)
+    if (state := maintenance_state.read(operation.cluster)) and state.boot:
+        _await_reboot(
+            operation, maintenance.require_drainable(operation.cluster, state.machine), "", minutes
+        )
 
 
 @dataclass(frozen=True)
 class Reboot:
     """A rolling reboot. ``alone`` takes the lock for each phase, since its machine may reboot."""
 
-    roll: OperationContext
+    operation: OperationContext
     roots: Mapping[Machine, Sudo]
     alone: Callable[[], AbstractContextManager[None]]
     minutes: int
@@ -66,49 +70,52 @@ class Reboot:
 
     def run(self) -> None:
         """Reboot the machines of ``roots``, and stop at the first that does not come back."""
-        cluster, machines = self.roll.cluster, [*self.roots]
+        cluster, machines = self.operation.cluster, [*self.roots]
         state = maintenance_state.read(cluster)
         if not (state and state.boot):
-            state = _first(machines)
+            state = _next_record(machines)
         while state:
             machine = machines.pop(0)
-            if _boot(machine) == state.boot:
+            if _boot_id(machine) == state.boot:
                 with self.alone():
-                    maintenance.drain(self.roll, state, self.hours)
+                    maintenance.drain(self.operation, state, self.hours)
                 with suppress(ssh.UnreachableError):  # it may hang up before it answers
                     self.roots[machine].run("systemctl reboot")
-            _await(self.roll, machine, state.boot, self.minutes)
+            _await_reboot(self.operation, machine, state.boot, self.minutes)
             with self.alone():
-                maintenance.resume(self.roll, state)
-                maintenance_state.write(cluster, state := _first(machines))
+                maintenance.resume(self.operation, state)
+                maintenance_state.write(cluster, state := _next_record(machines))
 
 
-def _first(machines: Sequence[Machine]) -> Maintenance | None:
+def _next_record(machines: Sequence[Machine]) -> Maintenance | None:
     if not machines:
         return None
     first, *following = (machine.name for machine in machines)
     return replace(
-        maintenance.begun(first), boot=_boot(machines[0]), following=following, resuming=True
+        maintenance.new_record(first),
+        boot=_boot_id(machines[0]),
+        following=following,
+        resuming=True,
     )
 
 
-def _boot(machine: Machine) -> str:
+def _boot_id(machine: Machine) -> str:
     return ssh.run(machine, "cat /proc/sys/kernel/random/boot_id", seconds=ANSWER_SECONDS).split()[
         -1
     ]
 
 
-def _await(roll: OperationContext, machine: Machine, before: str, minutes: int) -> None:
+def _await_reboot(operation: OperationContext, machine: Machine, before: str, minutes: int) -> None:
     def missing() -> str | None:
         try:
-            if _boot(machine) == before:
+            if _boot_id(machine) == before:
                 return "pas encore arrêtée"
             engine.system.info(machine, ANSWER_SECONDS)
         except CitadelleError as error:
-            tell("ne répond pas encore")
+            report("ne répond pas encore")
             return str(error)
         return None
 
     advice = "Voyez sa console ; les autres servent. « invoke machines.reboot » reprend ici."
-    with roll.steps.step(f"{machine.name} redémarre") as tell:
+    with operation.steps.step(f"{machine.name} redémarre") as report:
         wait_until(missing, machine.name, 60 * minutes, advice, poll=POLL_SECONDS)

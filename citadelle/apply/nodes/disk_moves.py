@@ -24,7 +24,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, paths
 from citadelle.observe.operations import restore_state
 
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 # Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
 FORMER_WAL = "/pgdata/pg_wal.ancien"
 
@@ -34,7 +34,7 @@ def resume(cluster: Cluster, steps: Steps) -> bool:
     done = len(steps.durations)
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
-        for volume in [v.removeprefix(SWITCH) for v in store.places() if v.startswith(SWITCH)]:
+        for volume in [v.removeprefix(SWITCH) for v in store.locations() if v.startswith(SWITCH)]:
             with steps.step(f"{volume} : fin de son déplacement"):
                 _finish(cluster, store, volume)
     return len(steps.durations) > done
@@ -53,18 +53,20 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
         if node == restore_state.node(cluster) and restore_state.read(cluster).stage:
             continue
         if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
-            with steps.step(f"{node} : changement de disque") as tell:
-                move(cluster, node, tell)
+            with steps.step(f"{node} : changement de disque") as report:
+                move(cluster, node, report)
 
 
-def move(cluster: Cluster, node: str, tell: Tell) -> None:
+def move(cluster: Cluster, node: str, report: Report) -> None:
     """Stop a node and move its misplaced volumes; the containers that used them are removed.
 
     Raises:
         CitadelleError: if a copy fails; the node is then started again on its former disks.
     """
     store = disk_volumes.store(cluster, cluster.topology.machine(node))
-    moves = [m for m in disk_checks.moves(cluster, store.machine, store.places()) if m.node == node]
+    moves = [
+        m for m in disk_checks.moves(cluster, store.machine, store.locations()) if m.node == node
+    ]
     if not moves:
         return
     disk_checks.require(cluster, store, [], moves)
@@ -73,7 +75,7 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
     engine.containers.stop(*present)  # between two restarts, Podman shows one as stopped
     started = _started(present)
     try:
-        _copy(cluster, store, moves, tell)
+        _copy(cluster, store, moves, report)
         if _started(present) != started:
             raise CitadelleError(
                 f"{node} a été relancé pendant la copie : « invoke up » la refait."
@@ -85,13 +87,13 @@ def move(cluster: Cluster, node: str, tell: Tell) -> None:
             served = cluster.topology.container(node) in running
             engine.containers.start(*(present if served else running))
         raise
-    keeper.hold(cluster, store.machine, stopping=True)
+    keeper.protect(cluster, store.machine, stopping=True)
     engine.containers.remove(*present)
     for one in moves:
         _begin(cluster, store, one)
         _finish(cluster, store, one.volume)
     if any(is_wal(one.volume) and one.target and not one.source for one in moves):
-        _link_wal(cluster, store, node, tell)
+        _link_wal(cluster, store, node, report)
 
 
 def _containers(cluster: Cluster, node: str) -> list[str]:
@@ -110,11 +112,11 @@ def _started(containers: Sequence[str]) -> list[datetime]:
     return [one.started for one in engine.containers.find(*containers)]
 
 
-def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> None:
+def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], report: Report) -> None:
     """Make a verified copy of each volume at its new location."""
     node = moves[0].node
     engine.containers.remove(store.worker(node))
-    ours = {*_containers(cluster, node), *keeper.found(store.cluster, store.ca, [store.machine])}
+    ours = {*_containers(cluster, node), *keeper.find(store.cluster, store.ca, [store.machine])}
     touched = [one.volume for one in moves]
     # The data volume has a symbolic link to the WAL, so moving the WAL touches it too.
     for volume in (*touched, *([f"data-{node}"] if any(map(is_wal, touched)) else ())):
@@ -125,25 +127,25 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], tell: Tell) -> 
             )
     # Move the WAL back into the data volume first, so that the copy of the data includes it.
     if any(map(disk_checks.leaves_wal, moves)):
-        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, tell)
+        store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, report)
     for one in (one for one in moves if one.target or not is_wal(one.volume)):
         copy = COPY + one.volume
-        if store.places().get(copy, one.target) != one.target:
+        if store.locations().get(copy, one.target) != one.target:
             disk_volumes.delete(cluster, store.machine, [copy])  # it was for another location
         disk_volumes.add(cluster, store.machine, copy, one.target)
-        keeper.hold(cluster, store.machine, stopping=True)
+        keeper.protect(cluster, store.machine, stopping=True)
         if one.source or not is_wal(one.volume):
             volumes = {one.volume: "/source", copy: "/copie"}
-            store.work("copy", volumes, lambda text, v=one.volume: tell(f"{v}, {text}"))  # type: ignore[misc]  # bound now
+            store.work("copy", volumes, lambda text, v=one.volume: report(f"{v}, {text}"))  # type: ignore[misc]  # bound now
 
 
-def _former(cluster: Cluster, store: Store, volume: str, place: str) -> str:
+def _former(cluster: Cluster, store: Store, volume: str, location: str) -> str:
     """Create the volume that will keep another volume's former files, and return its name."""
     name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
     # Create the volume before its directory, because the directory is found through it.
-    store.create(name, place, labels(cluster))
-    store.make(name, place)
-    keeper.hold(cluster, store.machine, stopping=True)
+    store.create(name, location, labels(cluster))
+    store.make(name, location)
+    keeper.protect(cluster, store.machine, stopping=True)
     return name
 
 
@@ -158,51 +160,53 @@ def _begin(cluster: Cluster, store: Store, one: Move) -> None:
 
 def _finish(cluster: Cluster, store: Store, volume: str) -> None:
     """Complete a recorded move; each step may already have been done."""
-    record, places, copy = store.marks(SWITCH + volume), store.places(), COPY + volume
+    record, locations, copy = store.marks(SWITCH + volume), store.locations(), COPY + volume
     if (target := record.get("target")) and not store.survey(target).mounted:
         raise CitadelleError(f"{volume} va sur {target}, qui n'est plus monté : montez-le.")
-    if volume not in places or store.marks(volume).get("move") != record["move"]:
+    if volume not in locations or store.marks(volume).get("move") != record["move"]:
         former = record["former"]
         # A former disk that has failed since must not prevent the use of the copy.
-        if former and (not places[former] or store.survey(places[former]).mounted):
-            store.rename(places[former], volume, former, RETIRE)
-        keeper.hold(cluster, store.machine, stopping=True, but=[store.name(volume)])
+        if former and (not locations[former] or store.survey(locations[former]).mounted):
+            store.rename(locations[former], volume, former, RETIRE)
+        keeper.protect(cluster, store.machine, stopping=True, but=[store.name(volume)])
         engine.volumes.remove(store.name(volume))
         if "target" in record:
             store.create(volume, record["target"], labels(cluster, move=record["move"]))
     if "target" in record:
-        keeper.hold(cluster, store.machine, stopping=True)
+        keeper.protect(cluster, store.machine, stopping=True)
         store.rename(record["target"], copy, volume, RENAME)
     # Remove the record last: no container is started while it exists.
     spent = [store.name(copy)] if "target" in record else []
     spent.append(store.name(SWITCH + volume))
-    keeper.hold(cluster, store.machine, stopping=True, but=spent)
+    keeper.protect(cluster, store.machine, stopping=True, but=spent)
     for name in spent:
         engine.volumes.remove(name)
 
 
-def _link_wal(cluster: Cluster, store: Store, node: str, tell: Tell) -> None:
+def _link_wal(cluster: Cluster, store: Store, node: str, report: Report) -> None:
     """Move the WAL to its new disk; if this is interrupted, PostgreSQL's next start finishes it."""
     data, wal = f"data-{node}", f"wal-{node}"
-    store.work("link", {data: DATA, wal: WAL}, lambda text: tell(f"{wal}, {text}"))
-    place = store.places()[data]
-    store.rename(place, data, _former(cluster, store, wal, place), RENAME, FORMER_WAL)
+    store.work("link", {data: DATA, wal: WAL}, lambda text: report(f"{wal}, {text}"))
+    location = store.locations()[data]
+    store.rename(location, data, _former(cluster, store, wal, location), RENAME, FORMER_WAL)
 
 
-def tidy(cluster: Cluster) -> None:
+def clean_up(cluster: Cluster) -> None:
     """Once all runs, protect only the volumes that no service uses, and drop stale disk gauges."""
-    keeper.hold_everywhere(cluster)
+    keeper.protect_everywhere(cluster)
     wanted = devices(cluster.topology)
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
-        for volume in store.places():
+        for volume in store.locations():
             if volume.startswith("gauge") and volume not in wanted and not store.users(volume):
                 engine.volumes.remove(store.name(volume))
 
 
-def formers(store: Store) -> dict[str, str]:
+def leftovers(store: Store) -> dict[str, str]:
     """Return the location of each volume left by a move: former files and abandoned copies."""
-    return {v: place for v, place in store.places().items() if v.startswith((FORMER, COPY))}
+    return {
+        v: location for v, location in store.locations().items() if v.startswith((FORMER, COPY))
+    }
 
 
 def forget(cluster: Cluster) -> None:
@@ -212,7 +216,7 @@ def forget(cluster: Cluster) -> None:
         raise CitadelleError(f"{problem} Rien n'a été supprimé.")
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
-        found = formers(store)
+        found = leftovers(store)
         for node in {*map(node_of, found)}:
             engine.containers.remove(store.worker(node))
         disk_volumes.delete(cluster, machine, found)
@@ -226,27 +230,27 @@ def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) 
     store = disk_volumes.store(cluster, cluster.topology.machine(node))
     disk_checks.refuse_unfinished(cluster, [node], wal=False)
     wanted = paths(cluster.topology)
-    lost = {*disk_checks.missing(cluster, store), *(wanted.keys() - store.places())}
+    lost = {*disk_checks.missing(cluster, store), *(wanted.keys() - store.locations())}
     if not (own := {v: wanted.get(v, ENGINE) for v in sorted(lost) if node_of(v) == node}):
         raise CitadelleError(f"{node} a tous ses volumes : rien à accepter.")
     if cluster.topology.container(node) in _running(cluster, node):
         raise CitadelleError(f"{node} est en marche : rien à accepter.")
-    confirmed([_accepted(cluster, store, volume, place) for volume, place in own.items()])
-    keeper.hold(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
+    confirmed([_accepted(cluster, store, volume, location) for volume, location in own.items()])
+    keeper.protect(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
     engine.containers.remove(*_containers(cluster, node))
-    for volume, place in own.items():
-        if volume in store.places():
+    for volume, location in own.items():
+        if volume in store.locations():
             engine.volumes.remove(store.name(volume))
-        if place or not is_wal(volume):
-            disk_volumes.add(cluster, store.machine, volume, place)
-    keeper.hold(cluster, store.machine)
+        if location or not is_wal(volume):
+            disk_volumes.add(cluster, store.machine, volume, location)
+    keeper.protect(cluster, store.machine)
 
 
-def _accepted(cluster: Cluster, store: Store, volume: str, place: str) -> str:
-    if place:
-        seen = store.survey(place)
-        if problem := disk_checks.unfit(cluster, volume, place, seen, own=True):
+def _accepted(cluster: Cluster, store: Store, volume: str, location: str) -> str:
+    if location:
+        seen = store.survey(location)
+        if problem := disk_checks.unfit(cluster, volume, location, seen, own=True):
             raise CitadelleError(problem)
         if seen.folders.get(volume):
-            return f"{volume} reprend ce que {place} contient."
-    return f"{volume} repart VIDE ({place or 'stockage de Docker'})."
+            return f"{volume} reprend ce que {location} contient."
+    return f"{volume} repart VIDE ({location or 'stockage de Docker'})."

@@ -44,9 +44,9 @@ class Position:
 
 def identifiers(cluster: Cluster) -> dict[str, str]:
     """Return the system identifier of each node that has data."""
-    nodes = sorted(preflight.with_data(cluster) & {*cluster.pg})
-    said = {node: data_volumes.within(cluster, node, IDENTIFIER).strip() for node in nodes}
-    return {node: identifier for node, identifier in said.items() if identifier}
+    nodes = sorted(preflight.nodes_with_data(cluster) & {*cluster.pg})
+    output = {node: data_volumes.run_on_node(cluster, node, IDENTIFIER).strip() for node in nodes}
+    return {node: identifier for node, identifier in output.items() if identifier}
 
 
 def suspend(cluster: Cluster) -> None:
@@ -59,25 +59,25 @@ def suspend(cluster: Cluster) -> None:
     if not done and (found := identifiers(cluster)):
         shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
         values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
-        dcs.write(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
+        dcs.write_keys(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
 
 
 def suspended(cluster: Cluster) -> bool:
     """Tell whether promotion is still suspended, with no primary chosen since `suspend`."""
-    return dcs.read(cluster).complete == [NOBODY]
+    return dcs.read_keys(cluster).complete == [NOBODY]
 
 
-def hold(cluster: Cluster) -> None:
+def elect(cluster: Cluster) -> None:
     """Appoint the most advanced node; raise CitadelleError if a node's position is unknown."""
     advice = "« invoke failover --plan » dit ce que coûterait de s'en passer."
     if empty := sorted({*cluster.pg} - {*identifiers(cluster)}):
         raise CitadelleError(f"{', '.join(empty)} n'a pas de données non plus. {advice}")
     found = positions(cluster, cluster.pg, f"« invoke up » attend encore ce nœud ; {advice}")
-    found = on_branch(cluster, found)
+    found = without_stray_timelines(cluster, found)
     node = most_advanced(cluster.topology, found)
     if found[node] < max(found.values()):
         raise CitadelleError(f"Le nœud le plus avancé a priority: 0 (machines.yml). {advice}")
-    appoint(cluster, dcs.read(cluster), node)
+    appoint(cluster, dcs.read_keys(cluster), node)
 
 
 def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
@@ -86,14 +86,14 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
 
     def replaying(node: str) -> str:
         try:
-            said = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
+            output = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
         except CitadelleError:
             return f"{node} démarre"
-        if not said.strip() and (own := patroni.state(node)).get("role") == "primary":
+        if not output.strip() and (own := patroni.state(node)).get("role") == "primary":
             # Patroni promotes a synchronous standby by itself.
             found[node] = Position(int(own.get("timeline") or 0), 0)
             return ""
-        lsn, _, ended = said.strip().partition("|")
+        lsn, _, ended = output.strip().partition("|")
         if ended != "t" or not (timeline := patroni.state(node).get("timeline")):
             return f"{node} rejoue son WAL ({lsn})"
         found[node] = Position(int(timeline), int(lsn))
@@ -106,7 +106,7 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
     return found
 
 
-def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:
+def without_stray_timelines(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:
     """Leave out the nodes that were promoted without the lock, unless there are no others."""
     known = timelines.observe(cluster.topology)
     strays = known.strays if known else {}
@@ -115,10 +115,10 @@ def on_branch(cluster: Cluster, found: dict[str, Position]) -> dict[str, Positio
 
 def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
     """Record the timeline that the next promotion must exceed (docker/overrides/promotion.py)."""
-    keys, known = dcs.read(cluster), timelines.observe(cluster.topology)
+    keys, known = dcs.read_keys(cluster), timelines.observe(cluster.topology)
     name = f"timelines/{keys.texts.get('initialize')}"
     taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
-    dcs.put(cluster, name, json.dumps({"timeline": taken + margin}))
+    dcs.put_key(cluster, name, json.dumps({"timeline": taken + margin}))
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
@@ -134,13 +134,13 @@ def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str]
     """Have Patroni promote this node and no other; those ``left_out`` keep their data, stopped."""
     skip_timelines(cluster)
     values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
-    dcs.write(
+    dcs.write_keys(
         etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
     )
 
 
 def release_empty(cluster: Cluster) -> None:
     """End the quarantine of nodes that have no data to keep: their machine was replaced."""
-    if held := {*dcs.read(cluster).below(dcs.QUARANTINE)}:
+    if held := {*dcs.read_keys(cluster).below(dcs.QUARANTINE)}:
         empty = (held & {*cluster.pg}) - {*identifiers(cluster)}
-        dcs.delete(cluster, *(dcs.QUARANTINE + node for node in empty))
+        dcs.delete_keys(cluster, *(dcs.QUARANTINE + node for node in empty))

@@ -13,7 +13,7 @@ from citadelle.observe.diagnosis import better_etcd_leader
 TRANSFER_SECONDS = 10.0
 
 
-def keep_apart(cluster: Cluster, steps: Steps) -> None:
+def place_leader(cluster: Cluster, steps: Steps) -> None:
     """Move etcd's leader to the preferred datacentre and out of the primary's rack, if needed.
 
     ``etcdN`` and ``pgN`` of one datacentre are assumed to share a rack. Losing both leaders at once
@@ -25,22 +25,22 @@ def keep_apart(cluster: Cluster, steps: Steps) -> None:
     problem = ""
     with steps.step("Leader etcd hors du rack du primaire"):
         try:
-            _keep_apart(cluster)
+            _place_leader(cluster)
         except CitadelleError as error:
             problem = str(error)
     if problem:
         console.print(f"[yellow]![/] Leader etcd laissé où il est : {plain(problem)}")
 
 
-def _keep_apart(cluster: Cluster) -> None:
+def _place_leader(cluster: Cluster) -> None:
     primary = Patroni(cluster).leader()
     if primary and (
         target := better_etcd_leader(cluster.topology, primary, Etcd(cluster).members())
     ):
-        lead(cluster, target)
+        transfer_leadership(cluster, target)
 
 
-def lead(cluster: Cluster, target: str) -> None:
+def transfer_leadership(cluster: Cluster, target: str) -> None:
     """Transfer etcd's leadership to a member, unless it is already the leader.
 
     Raises:

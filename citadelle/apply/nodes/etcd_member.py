@@ -39,7 +39,7 @@ sed -i -e "s/^initial-cluster-state: .*/initial-cluster-state: $1/" \\
 """
 
 
-def root(cluster: Cluster, through: Sequence[str]) -> Etcd:
+def root_client(cluster: Cluster, through: Sequence[str]) -> Etcd:
     """Return a client logged in as root through these members; retry, as a busy etcd is slow."""
     client, password = Etcd(cluster, through), cluster.settings.etcd_root_password.reveal()
 
@@ -73,30 +73,30 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     topology, container = cluster.topology, cluster.topology.container(node)
     # Stop it explicitly: a container in a restart loop would come back between two steps.
     engine.containers.stop(container, grace=STOP_SECONDS)
-    _let_go(client, topology, node)
+    _remove_member(client, topology, node)
     # Wipe only after the quorum has removed the member: until then its data may be needed.
     wipe(cluster, node)
     body = {"peerURLs": [peer_url(topology, node)], "isLearner": True}
-    own = _agreed(client, node, "/cluster/member/add", body)["member"]["ID"]
+    own = _change_membership(client, node, "/cluster/member/add", body)["member"]["ID"]
     there = urls(client)
     present = [
         known for known in topology.etcd if known == node or peer_url(topology, known) in there
     ]
-    start_as(cluster, node, "existing", present)
+    set_initial_cluster(cluster, node, "existing", present)
     # Start the pause container first: on a lost site, it was stopped with the rest.
-    engine.containers.start(namespace.holder(topology, node), container)
+    engine.containers.start(namespace.owner(topology, node), container)
     wait_until(
         lambda: _unpromoted(client, own),
         f"{node} de retour dans le quorum",
         MEMBER_SECONDS,
         f"Voir « invoke logs --node {node} ».",
     )
-    start_as(cluster, node, "new", topology.etcd)
+    set_initial_cluster(cluster, node, "new", topology.etcd)
 
 
-def lead_within(cluster: Cluster) -> None:
+def ensure_listed_leader(cluster: Cluster) -> None:
     """Transfer the leadership to a member of machines.yml, if the leader is no longer listed."""
-    client, candidate = root(cluster, cluster.etcd), cluster.etcd[0]
+    client, candidate = root_client(cluster, cluster.etcd), cluster.etcd[0]
     number = client.call("/maintenance/status", {})["leader"]
     leader = next(member["name"] for member in members(client) if member["ID"] == number)
     if leader not in cluster.etcd:
@@ -110,17 +110,19 @@ def lead_within(cluster: Cluster) -> None:
 
 def leave(cluster: Cluster, node: str) -> None:
     """Remove from the quorum a member that is not the leader."""
-    _let_go(root(cluster, cluster.etcd), cluster.topology, node)
+    _remove_member(root_client(cluster, cluster.etcd), cluster.topology, node)
 
 
-def _let_go(client: Etcd, topology: Topology, node: str) -> None:
+def _remove_member(client: Etcd, topology: Topology, node: str) -> None:
     """Remove a member from the quorum, if it is there."""
     for member in members(client):
         if member["peerURLs"] == [peer_url(topology, node)]:
-            _agreed(client, node, "/cluster/member/remove", {"ID": member["ID"]})
+            _change_membership(client, node, "/cluster/member/remove", {"ID": member["ID"]})
 
 
-def _agreed(client: Etcd, node: str, path: str, body: dict[str, object]) -> dict[str, Any]:
+def _change_membership(
+    client: Etcd, node: str, path: str, body: dict[str, object]
+) -> dict[str, Any]:
     """Add or remove a member, retrying until another voter accepts, and return etcd's answer.
 
     A voter refuses until it has been connected to the others for five seconds (etcd's
@@ -168,7 +170,7 @@ def _unpromoted(client: Etcd, member: str) -> str | None:
     return None
 
 
-def start_as(cluster: Cluster, node: str, word: str, present: Sequence[str]) -> None:
+def set_initial_cluster(cluster: Cluster, node: str, word: str, present: Sequence[str]) -> None:
     """Write ``initial-cluster-state`` and ``initial-cluster`` in a member's configuration."""
     peers = ",".join(f"{name}={peer_url(cluster.topology, name)}" for name in present)
     volumes.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)

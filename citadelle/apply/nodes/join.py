@@ -26,7 +26,7 @@ from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import NO_STANDBY
 
 
-def joining(cluster: Cluster) -> tuple[str, ...]:
+def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes that have no container yet, if they can join without stopping the others.
 
     Otherwise return nothing: `bootstrap.up` then starts everything.
@@ -66,19 +66,19 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
         dr_state.forget(cluster.home)
     else:
         dr_state.refuse(cluster.home, "Ajouter un nœud")
-    preflight.refuse_strays(cluster)
+    preflight.refuse_undeclared_nodes(cluster)
     before = without(cluster, new)
     bootstrap.install(cluster, steps)
     applied.record(cluster)
     if missing := status.health(before).new_containers:
-        bootstrap.start_alone(cluster, missing)
+        bootstrap.start_only(cluster, missing)
     by_kind = {kind: [node for node in new if kind_of(node) == kind] for kind in KINDS}
     for node in by_kind["etcd"]:
         with steps.step(f"{node} : entrée dans le quorum"):
             own = cluster.topology.services(node)
             compose.up(cluster, *own, alone=True, start=False)
             try:
-                etcd_member.replace(cluster, node, etcd_member.root(cluster, before.etcd))
+                etcd_member.replace(cluster, node, etcd_member.root_client(cluster, before.etcd))
             except BaseException:
                 # A node with a container no longer counts as joining: remove it, so `up` retries.
                 with suppress(CitadelleError):
@@ -89,12 +89,12 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
     _start_copies(cluster, steps, by_kind["pg"])
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):
-            bootstrap.start_alone(cluster, cluster.topology.services(node))
+            bootstrap.start_only(cluster, cluster.topology.services(node))
     backups.open_repository(cluster, steps)
     if by_kind["pg"]:
         # Wait for the clone last: it may take hours, and goes on without this command.
-        with steps.step(f"{', '.join(by_kind['pg'])} : copie des données") as tell:
-            readiness.wait_replicas(cluster, tell)
+        with steps.step(f"{', '.join(by_kind['pg'])} : copie des données") as report:
+            readiness.wait_replicas(cluster, report)
     with steps.step("Santé de tous les conteneurs"):
         readiness.wait_healthy(cluster)
 
@@ -115,22 +115,22 @@ def _start_copies(cluster: Cluster, steps: Steps, new: Sequence[str]) -> None:
     around = [n for node in new for n in cluster.topology.services(node) if n != node]
     if around:
         with steps.step(f"{', '.join(new)} : réseau, passerelle"):
-            bootstrap.start_alone(cluster, around)
+            bootstrap.start_only(cluster, around)
     bootstrap.install_postgres(cluster, steps)
     bootstrap.reload_files(cluster)
     if new:
         with steps.step(f"{', '.join(new)} : démarrage"):
             election.release_empty(cluster)
-            bootstrap.start_alone(cluster, new)
+            bootstrap.start_only(cluster, new)
 
 
 def without(cluster: Cluster, names: Sequence[str]) -> Cluster:
     """Return the cluster as if these nodes were not described."""
     nodes = tuple(n for n in cluster.topology.inventory.nodes if n.name not in names)
-    return having(cluster, nodes)
+    return with_nodes(cluster, nodes)
 
 
-def having(cluster: Cluster, nodes: tuple[Node, ...]) -> Cluster:
+def with_nodes(cluster: Cluster, nodes: tuple[Node, ...]) -> Cluster:
     """Return the cluster as if these nodes were described, and no others."""
     inventory = dataclasses.replace(cluster.topology.inventory, nodes=nodes)
     return dataclasses.replace(

@@ -8,7 +8,7 @@ from functools import partial
 
 from citadelle.apply import bootstrap, executor
 from citadelle.apply.nodes import etcd_member
-from citadelle.apply.nodes.join import having, without
+from citadelle.apply.nodes.join import with_nodes, without
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
@@ -39,11 +39,11 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
         CitadelleError: before anything is touched, with each reason to keep the node.
     """
     dr_state.refuse(cluster.home, f"Retirer {node}")
-    steps, whole = Steps(), _with(cluster, node)
+    steps, whole = Steps(), _with_node(cluster, node)
     if kind_of(node) == "etcd":
-        etcd_member.lead_within(cluster)
+        etcd_member.ensure_listed_leader(cluster)
     with steps.step(f"Rien ne dépend de {node}"):
-        executor.rolling_only(executor.prepare(cluster, strays=True))
+        executor.require_rolling(executor.prepare(cluster, strays=True))
         if reasons := list(_reasons(whole, node)):
             raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
     confirm()
@@ -62,7 +62,7 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
         with steps.step(f"{node} oublié de Patroni"):
             wait_until(lambda: _listed(cluster, node), f"{node} oublié", FORGOTTEN_SECONDS)
     # When two etcd members leave in turn, the other nodes are updated once, after the last.
-    if kind_of(node) == "etcd" and not preflight.strays(cluster):
+    if kind_of(node) == "etcd" and not preflight.undeclared_nodes(cluster):
         apply_changes()
     return steps
 
@@ -73,25 +73,25 @@ def _reasons(whole: Cluster, node: str) -> Iterator[str]:
     there = containers.inspected(whole).keys()
     if (
         not there & {*names}
-        and node not in preflight.with_data(whole)
+        and node not in preflight.nodes_with_data(whole)
         and not _counted(whole, node)
     ):
         yield "n'a ni conteneur ni données : rien à retirer"
     elif (change := upgrade_state.load(whole.home)) and change.kept == node:
         yield f"garde les données de PostgreSQL {change.before} : « invoke upgrade --keep » d'abord"
     elif kind_of(node) == "pg" and containers.health(whole)[node] in containers.RUNNING:
-        yield from _leaning(whole, node)
+        yield from _dependents(whole, node)
 
 
 def _counted(whole: Cluster, node: str) -> bool:
     """Tell whether etcd still counts a member, though its machine may be gone."""
     if kind_of(node) != "etcd":
         return False
-    client = etcd_member.root(whole, [member for member in whole.etcd if member != node])
+    client = etcd_member.root_client(whole, [member for member in whole.etcd if member != node])
     return etcd_member.peer_url(whole.topology, node) in etcd_member.urls(client)
 
 
-def _leaning(whole: Cluster, node: str) -> Iterator[str]:
+def _dependents(whole: Cluster, node: str) -> Iterator[str]:
     """Yield what depends on a PostgreSQL node.
 
     The validation of machines.yml has already shown that another node can be synchronous.
@@ -119,7 +119,7 @@ def _delete(whole: Cluster, node: str) -> None:
     gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
     for machine in whole.topology.machines:
         # Include the volumes on the node's dedicated disks, and the copies that moves left behind.
-        own = {v for v in disk_volumes.store(whole, machine).places() if v.endswith(f"-{node}")}
+        own = {v for v in disk_volumes.store(whole, machine).locations() if v.endswith(f"-{node}")}
         disk_volumes.delete(whole, machine, gone | own)
 
 
@@ -127,7 +127,7 @@ def _listed(cluster: Cluster, node: str) -> str | None:
     return "encore connu" if node in [m.name for m in Patroni(cluster).members()] else None
 
 
-def _with(cluster: Cluster, name: str) -> Cluster:
+def _with_node(cluster: Cluster, name: str) -> Cluster:
     """Return the cluster as if machines.yml still listed this node, on its present machine."""
     inventory = cluster.topology.inventory
     if not NODE.fullmatch(name):
@@ -137,12 +137,12 @@ def _with(cluster: Cluster, name: str) -> Cluster:
         raise CitadelleError(
             f"{name} est décrit : retirez d'abord la ligne {line} de machines.yml."
         )
-    machine = _found(cluster, name) if cluster.topology.several else inventory.machines[0]
+    machine = _machine_of(cluster, name) if cluster.topology.several else inventory.machines[0]
     gone = Node(name, 0, machine.name, inventory.datacenters[0], "")
-    return having(cluster, (*inventory.nodes, gone))
+    return with_nodes(cluster, (*inventory.nodes, gone))
 
 
-def _found(cluster: Cluster, node: str) -> Machine:
+def _machine_of(cluster: Cluster, node: str) -> Machine:
     """Return the machine that has a node's containers or volumes, the first if none has."""
     things = (thing for kind in ("container", "volume") for thing in owned(cluster, kind))
     left = (engine.where(thing) for thing in things if re.search(rf"[-_]{node}\b", thing))

@@ -23,7 +23,7 @@ from citadelle.apply.nodes import disk_moves
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import serving
 from citadelle.apply.switchover import pause, sessions, switchover, transactions
-from citadelle.apply.switchover.drain import HELD_SECONDS, Wait
+from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
@@ -32,7 +32,7 @@ from citadelle.base.progress import Steps, console, plain, wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.pgbouncer import Connection, Order
+from citadelle.clients.pgbouncer import AdminCommand, Connection
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
@@ -59,7 +59,7 @@ class OperationContext:
     cluster: Cluster
     steps: Steps = field(default_factory=Steps)
     drain_seconds: float = DRAIN_SECONDS
-    patience: DrainTimeout = field(default_factory=DrainTimeout)
+    drain_timeout: DrainTimeout = field(default_factory=DrainTimeout)
     notes: list[str] = field(default_factory=list)
 
     def note(self, held: Pause) -> None:
@@ -80,39 +80,39 @@ class OperationContext:
             readiness.wait_healthy(self.cluster, BACK_SECONDS)
 
 
-def restart(roll: OperationContext, action: Action) -> None:
+def restart(operation: OperationContext, action: Action) -> None:
     """Restart or replace containers of one node; they may still be starting when this returns."""
-    topology, node = roll.cluster.topology, action.target
+    topology, node = operation.cluster.topology, action.target
     if not serving(topology, node) & {*action.containers}:
-        with roll.steps.step(f"{', '.join(action.containers)} : redémarrage"):
-            _renew(roll, action, action.containers)
+        with operation.steps.step(f"{', '.join(action.containers)} : redémarrage"):
+            _renew(operation, action, action.containers)
     elif node in topology.pg:
-        _pod(roll, action)
+        _restart_replica(operation, action)
     elif node in topology.haproxy:
-        _balancer(roll, action)
+        _restart_balancer(operation, action)
     elif node in topology.pgbouncer:
-        _pooler(roll, action)
+        _restart_pooler(operation, action)
     else:
         # An etcd member hands over its leadership as it stops; WAL archiving waits for the
         # repository.
-        with roll.steps.step(f"{node} : redémarrage") as tell:
-            _renew(roll, action, topology.services(node), tell)
+        with operation.steps.step(f"{node} : redémarrage") as report:
+            _renew(operation, action, topology.services(node), report)
 
 
 def _renew(
-    roll: OperationContext,
+    operation: OperationContext,
     action: Action,
     names: Sequence[str],
-    tell: Callable[[str], None] | None = None,
+    report: Callable[[str], None] | None = None,
 ) -> None:
     """Bring these containers to their current definition, and restart those of the action.
 
     With ``report``, the node's volumes are also moved to their disks. A STOP action only stops.
     """
     if action.kind is Kind.STOP:
-        bootstrap.stop_in_order(roll.cluster, names)
+        bootstrap.stop_in_order(operation.cluster, names)
         return
-    topology = roll.cluster.topology
+    topology = operation.cluster.topology
     containers = [topology.container(name) for name in names]
 
     def started() -> list[datetime]:
@@ -120,11 +120,11 @@ def _renew(
 
     before = after = started()
     if action.kind is Kind.REPLACE:
-        if tell:
-            disk_moves.move(roll.cluster, action.target, tell)
+        if report:
+            disk_moves.move(operation.cluster, action.target, report)
         if {*names} & {*action.containers} & {*topology.pause_containers}:
-            _stop_joined(roll.cluster, names)
-        bootstrap.start_alone(roll.cluster, names)
+            _stop_joined(operation.cluster, names)
+        bootstrap.start_only(operation.cluster, names)
         after = started()
     # Restarting a pause container would cut the network of the containers that share it.
     wanted = {*action.containers} - {*topology.pause_containers}
@@ -144,19 +144,23 @@ def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
     bootstrap.stop_in_order(cluster, joined, STOP_SECONDS)
 
 
-def primary(roll: OperationContext, node: str) -> None:
+def restart_primary(operation: OperationContext, node: str) -> None:
     """Restart the primary's PostgreSQL in place, while pooled clients wait; it keeps its lock."""
-    cluster, patroni, balancers = roll.cluster, Patroni(roll.cluster), Routing(roll.cluster)
+    cluster, patroni, balancers = (
+        operation.cluster,
+        Patroni(operation.cluster),
+        Routing(operation.cluster),
+    )
 
     def pending() -> str | None:
         return None if patroni.state(node).get("pending_restart") else "pas encore lus par Patroni"
 
     wait_until(pending, "Nouveaux paramètres", 3 * cluster.settings.patroni_ttl)
     ready = partial(switchover.checkpoint, cluster.topology, [node])
-    wait = Wait(roll.patience, direct=True, prepare=ready)
+    wait = DrainOptions(operation.drain_timeout, direct=True, prepare=ready)
     with (
-        pause.paused(cluster, roll.steps, seconds=RESTART_SECONDS, wait=wait) as held,
-        roll.steps.step(f"{node} : redémarrage de PostgreSQL sur place"),
+        pause.paused(cluster, operation.steps, seconds=RESTART_SECONDS, wait=wait) as held,
+        operation.steps.step(f"{node} : redémarrage de PostgreSQL sur place"),
     ):
         # Without a timeout of its own, primary_start_timeout would give the lock up at once.
         body = {"role": "primary", "timeout": BACK_SECONDS}
@@ -167,69 +171,71 @@ def primary(roll: OperationContext, node: str) -> None:
             raise CitadelleError(f"Patroni ne répond plus ({error}).") from None
         if answer.is_error:
             raise CitadelleError(f"Patroni refuse : {answer.status_code} {answer.text.strip()}")
-        _wait_settled(roll, balancers, node, held)
-    roll.note(held)
+        _wait_settled(operation, balancers, node, held)
+    operation.note(held)
 
 
-def _pod(roll: OperationContext, action: Action) -> None:
+def _restart_replica(operation: OperationContext, action: Action) -> None:
     """Restart a replica's pod, after moving the reads away from it."""
-    topology, steps, node = roll.cluster.topology, roll.steps, action.target
+    topology, steps, node = operation.cluster.topology, operation.steps, action.target
     network, database, gateway, *beside = topology.services(node)
-    transactions.await_overflowed(roll.cluster, node, roll.patience)
-    retire_replica(roll, node)
+    transactions.await_overflowed(operation.cluster, node, operation.drain_timeout)
+    retire_replica(operation, node)
     try:
-        with steps.step(f"{node} : PostgreSQL") as tell:
-            _renew(roll, action, (network, database, *beside), tell)
+        with steps.step(f"{node} : PostgreSQL") as report:
+            _renew(operation, action, (network, database, *beside), report)
         # The gateway comes last, so that the load balancers only return to a restarted replica.
         with steps.step(f"{node} : passerelle"):
-            bootstrap.start_alone(roll.cluster, (network, gateway))
+            bootstrap.start_only(operation.cluster, (network, gateway))
     except BaseException:
         # The engine never restarts a stopped gateway: if promoted, this node would be unreachable.
         with suppress(CitadelleError):
-            bootstrap.start_alone(roll.cluster, topology.services(node))
+            bootstrap.start_only(operation.cluster, topology.services(node))
         raise
 
 
-def retire_replica(roll: OperationContext, node: str) -> None:
+def retire_replica(operation: OperationContext, node: str) -> None:
     """Prepare a replica to stop: run a checkpoint, move the reads away, and stop its gateway."""
-    topology = roll.cluster.topology
-    with roll.steps.step(f"{node} : point de contrôle"):
-        data_volumes.ensure_unarchived(roll.cluster, node)
+    topology = operation.cluster.topology
+    with operation.steps.step(f"{node} : point de contrôle"):
+        data_volumes.ensure_unarchived(operation.cluster, node)
         postgres.checkpoint(topology, node)
-    _wait_other_reader(roll, node)
-    _leave_reads(roll, node, topology.container(f"{node}-gw"))
+    _wait_other_reader(operation, node)
+    _leave_reads(operation, node, topology.container(f"{node}-gw"))
 
 
-def _wait_other_reader(roll: OperationContext, node: str) -> None:
+def _wait_other_reader(operation: OperationContext, node: str) -> None:
     """Wait until another replica serves readers, unless the primary does as a last resort."""
-    if roll.cluster.settings.haproxy_ro_primary == "secours":
+    if operation.cluster.settings.haproxy_ro_primary == "secours":
         return
-    if len(roll.cluster.pg) == ONE_READER:
-        roll.notes.append(
+    if len(operation.cluster.pg) == ONE_READER:
+        operation.notes.append(
             f"{node}, seul réplica : les lectures ont manqué pendant son redémarrage. "
             "HAPROXY_RO_PRIMARY=secours les donne alors au primaire."
         )
         return
-    balancers = Routing(roll.cluster)
-    with roll.steps.step(f"{node} : un autre réplica sert les lectures"):
+    balancers = Routing(operation.cluster)
+    with operation.steps.step(f"{node} : un autre réplica sert les lectures"):
         wait_until(
-            lambda: haproxy.only_reader(balancers.routes(), node),
+            lambda: haproxy.only_replica(balancers.routes(), node),
             "Lectures",
             READER_SECONDS,
             "Rien n'a été touché ; le retard de chaque réplica : « invoke status ».",
         )
 
 
-def _leave_reads(roll: OperationContext, node: str, gateway: str) -> None:
+def _leave_reads(operation: OperationContext, node: str, gateway: str) -> None:
     """Stop the gateway, and pause the read-only pools until every load balancer has noticed."""
-    balancers, wait = Routing(roll.cluster), Wait(roll.patience)
+    balancers, wait = Routing(operation.cluster), DrainOptions(operation.drain_timeout)
     try:
         with (
-            pause.paused(roll.cluster, roll.steps, lambda d: d.read_only, wait=wait) as held,
-            roll.steps.step(f"{node} : plus de lectures"),
+            pause.paused(
+                operation.cluster, operation.steps, lambda d: d.read_only, wait=wait
+            ) as held,
+            operation.steps.step(f"{node} : plus de lectures"),
         ):
             # The wait for transactions may have been long enough for a failover.
-            if Patroni(roll.cluster).leader() == node:
+            if Patroni(operation.cluster).leader() == node:
                 raise CitadelleError(f"{node} vient de devenir le primaire.")
             engine.containers.stop(gateway)
             wait_until(
@@ -243,93 +249,105 @@ def _leave_reads(roll: OperationContext, node: str, gateway: str) -> None:
         with suppress(CitadelleError):
             engine.containers.start(gateway)
         raise
-    roll.note(held)
+    operation.note(held)
 
 
-def _balancer(roll: OperationContext, action: Action) -> None:
+def _restart_balancer(operation: OperationContext, action: Action) -> None:
     """Restart a load balancer while every pooled client is paused between two transactions."""
-    balancers, node = Routing(roll.cluster), action.target
-    leader = Patroni(roll.cluster).leader() or ""
-    if wrong := haproxy.unsettled(balancers.routes(), leader):
+    balancers, node = Routing(operation.cluster), action.target
+    leader = Patroni(operation.cluster).leader() or ""
+    if wrong := haproxy.routing_problem(balancers.routes(), leader):
         raise CitadelleError(f"{wrong} : pas le moment.")
     with (
-        pause.paused(roll.cluster, roll.steps, wait=Wait(roll.patience, sessions=True)) as held,
-        roll.steps.step(f"{node} : redémarrage"),
+        pause.paused(
+            operation.cluster,
+            operation.steps,
+            wait=DrainOptions(operation.drain_timeout, sessions=True),
+        ) as held,
+        operation.steps.step(f"{node} : redémarrage"),
     ):
-        _renew(roll, action, [node])
-        _wait_settled(roll, balancers, leader, held)
-    roll.note(held)
+        _renew(operation, action, [node])
+        _wait_settled(operation, balancers, leader, held)
+    operation.note(held)
     if beside := [name for name in action.containers if name != node]:
-        with roll.steps.step(f"{', '.join(beside)} : redémarrage"):
-            _renew(roll, action, beside)
+        with operation.steps.step(f"{', '.join(beside)} : redémarrage"):
+            _renew(operation, action, beside)
 
 
-def _wait_settled(roll: OperationContext, balancers: Routing, leader: str, held: Pause) -> None:
+def _wait_settled(
+    operation: OperationContext, balancers: Routing, leader: str, held: Pause
+) -> None:
     """Keep clients paused until HAProxy routes correctly; add a note if the pause ends first."""
     try:
         wait_until(
-            lambda: haproxy.unsettled(balancers.routes(), leader),
+            lambda: haproxy.routing_problem(balancers.routes(), leader),
             "HAProxy",
             held.left(),
             poll=haproxy.POLL_SECONDS,
         )
     except CitadelleError as error:
-        roll.notes.append(f"{error} Les clients n'ont pas attendu : ils ont pu voir des erreurs.")
+        operation.notes.append(
+            f"{error} Les clients n'ont pas attendu : ils ont pu voir des erreurs."
+        )
 
 
-def _pooler(roll: OperationContext, action: Action) -> None:
+def _restart_pooler(operation: OperationContext, action: Action) -> None:
     """Restart a pooler once its clients have moved to another one.
 
     PostgreSQL's protocol cannot redirect a client. An application's pool leaves by itself if its
     `max_lifetime` is shorter than the drain. Other clients are disconnected while idle, and those
     that are never idle, between two transactions.
     """
-    topology, node = roll.cluster.topology, action.target
+    topology, node = operation.cluster.topology, action.target
     with ExitStack() as stack:
-        with roll.steps.step(f"{node} : départ des clients"):
+        with operation.steps.step(f"{node} : départ des clients"):
             # Open every console before SHUTDOWN, which closes the port to new connections. An open
             # console keeps the process alive until it is restarted.
-            console = stack.enter_context(pgbouncer.opened(roll.cluster, node))
+            console = stack.enter_context(pgbouncer.closing_console(operation.cluster, node))
             waiting = [
-                Order(
+                AdminCommand(
                     d,
                     f"PAUSE {console_word(d.name)}",
-                    stack.enter_context(pgbouncer.opened(roll.cluster, node)),
+                    stack.enter_context(pgbouncer.closing_console(operation.cluster, node)),
                 )
                 for d in pgbouncer.databases(topology, node, console, sessions=True)
             ]
             try:
                 pgbouncer.close_port(console)
-                left = _drain(roll, node, console, [o for o in waiting if o.database.session])
+                left = _drain(operation, node, console, [o for o in waiting if o.database.session])
             except BaseException:
                 # Its port stays closed to new clients until a restart, and no check sees it.
-                _renew(roll, action, topology.services(node))
+                _renew(operation, action, topology.services(node))
                 raise
-        with roll.steps.step(
+        with operation.steps.step(
             f"{node} : {'fermeture' if action.kind is Kind.STOP else 'redémarrage'}"
         ):
             if left:
-                _cut(roll, node, left, [o for o in waiting if not o.database.session])
-            _renew(roll, action, topology.services(node))
+                _cut(operation, node, left, [o for o in waiting if not o.database.session])
+            _renew(operation, action, topology.services(node))
 
 
 def _drain(
-    roll: OperationContext, node: str, console: Connection, pause_sessions: list[Order]
+    operation: OperationContext, node: str, console: Connection, pause_sessions: list[AdminCommand]
 ) -> int:
     """Wait for clients to leave, then close the idle ones; return how many are left."""
-    late = left = _wait_gone(console, roll.drain_seconds)
+    late = left = _wait_gone(console, operation.drain_seconds)
     if late:
-        entries = [order.database for order in pgbouncer.give(pause_sessions, pause.SENT_SECONDS)]
-        if not sessions.drain(roll.cluster, {node: console}, entries, _last_wait(roll)):
-            roll.notes.append(f"{node} : des sessions ont été coupées dans une transaction.")
+        entries = [
+            order.database for order in pgbouncer.send_commands(pause_sessions, pause.SENT_SECONDS)
+        ]
+        if not sessions.end_sessions(
+            operation.cluster, {node: console}, entries, _last_wait(operation)
+        ):
+            operation.notes.append(f"{node} : des sessions ont été coupées dans une transaction.")
         pgbouncer.close_sessions(console)
     for idle in IDLE_SECONDS:
         if left:
             pgbouncer.close_idle(console, idle)
             left = _wait_gone(console, IDLE_STAGE_SECONDS)
     if late:
-        roll.notes.append(
-            f"{node} : {late} clients n'étaient pas partis après {roll.drain_seconds:.0f} s ; "
+        operation.notes.append(
+            f"{node} : {late} clients n'étaient pas partis après {operation.drain_seconds:.0f} s ; "
             "leurs connexions ont été fermées, inactives. Seule une requête partie à cet instant "
             "a pu voir une erreur."
         )
@@ -348,16 +366,20 @@ def _wait_gone(console: Connection, seconds: float) -> int:
     return 0
 
 
-def _last_wait(roll: OperationContext) -> float:
+def _last_wait(operation: OperationContext) -> float:
     """Return how long a pooler's last transactions may take, in seconds."""
-    patience = roll.patience
-    most = patience.wait if patience.terminate_after is None else patience.terminate_after
+    drain_timeout = operation.drain_timeout
+    most = (
+        drain_timeout.wait
+        if drain_timeout.terminate_after is None
+        else drain_timeout.terminate_after
+    )
     # Only this pooler's last clients wait meanwhile, and for less than query_wait_timeout.
     return max(PAUSE_SECONDS, min(most, HELD_SECONDS))
 
 
-def _cut(roll: OperationContext, node: str, left: int, waiting: list[Order]) -> None:
+def _cut(operation: OperationContext, node: str, left: int, waiting: list[AdminCommand]) -> None:
     """Let transactions end before the connections are closed, and note what clients will see."""
-    late = pgbouncer.give(waiting, _last_wait(roll))
+    late = pgbouncer.send_commands(waiting, _last_wait(operation))
     how = "peut-être dans une transaction" if late else "entre deux transactions"
-    roll.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")
+    operation.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

@@ -139,19 +139,19 @@ def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
         yield Action(Kind.ADD, name, "nouveau conteneur", containers=(name,))
 
 
-def _undelivered(desired: Desired, observed: Observed, reader: str) -> set[str]:
+def _undelivered(desired: Desired, observed: Observed, consumer: str) -> set[str]:
     """Return the files that are missing, different or superfluous in a consumer's volume."""
-    there = {path: one.sha256 for path, one in observed.files.get(reader, {}).items()}
-    return {path for path, _ in there.items() ^ desired.files[reader].items()}
+    there = {path: one.sha256 for path, one in observed.files.get(consumer, {}).items()}
+    return {path for path, _ in there.items() ^ desired.files[consumer].items()}
 
 
 def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
-    for reader in desired.topology.consumers:
-        if desired.topology.machine(reader.node).name in observed.health.silent:
+    for consumer in desired.topology.consumers:
+        if desired.topology.machine(consumer.node).name in observed.health.silent:
             continue
-        if paths := tuple(sorted(_undelivered(desired, observed, reader.name))):
-            changes = desired.causes.get(reader.name, ())
-            yield Action(Kind.DELIVER, reader.name, _named(paths), changes=changes, files=paths)
+        if paths := tuple(sorted(_undelivered(desired, observed, consumer.name))):
+            changes = desired.causes.get(consumer.name, ())
+            yield Action(Kind.DELIVER, consumer.name, _named(paths), changes=changes, files=paths)
 
 
 def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:

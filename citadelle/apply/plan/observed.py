@@ -102,10 +102,10 @@ class Observed:
     moves: tuple[disk_checks.Move, ...] = ()
 
 
-def look(cluster: Cluster, health: Status | None = None) -> Observed:
+def observe(cluster: Cluster, health: Status | None = None) -> Observed:
     """Observe the cluster; the caller passes ``health`` if it has just observed it."""
-    found, silent = (health.inspected, health.silent) if health else containers.look(cluster)
-    states = containers.words(cluster.topology, found, silent)
+    found, silent = (health.inspected, health.silent) if health else containers.observe(cluster)
+    states = containers.states(cluster.topology, found, silent)
     running = [node for node in cluster.pg if states[node] in containers.RUNNING]
     with ThreadPoolExecutor(len(cluster.pg) + 6) as pool:
         # Commands in containers take longest, so they run while the components are queried.
@@ -123,7 +123,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
     known, local = record.result() if record else None, compose.read_env(cluster.home.compose_env)
     # Prefer the record in etcd: this workstation's copy may be missing or older.
     environment = known.environment if known else local
-    authorities = {plane: environment.get(compose.remembered_authority(plane)) for plane in PLANES}
+    authorities = {plane: environment.get(compose.authority_variable(plane)) for plane in PLANES}
     sql = (roles.result() if roles else None) or accounts.Pending()
     return Observed(
         health=seen,
@@ -133,7 +133,7 @@ def look(cluster: Cluster, health: Status | None = None) -> Observed:
             if one.lasting
         },
         files=files.result(),
-        servers={node: said for node, asked in servers.items() if (said := asked.result())},
+        servers={node: output for node, asked in servers.items() if (output := asked.result())},
         shared=shared.result() if shared else None,
         accounts=sql.reasons,
         declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
@@ -175,18 +175,20 @@ def _attempt(
 
 def server(cluster: Cluster, node: str) -> Server:
     """Return a node's parameters; CitadelleError when it does not answer."""
-    said = json.loads(postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS))
-    settings = {name: Setting(*row) for name, row in said["settings"].items()}
-    return Server(said["written"] or {}, settings)
+    output = json.loads(
+        postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS)
+    )
+    settings = {name: Setting(*row) for name, row in output["settings"].items()}
+    return Server(output["written"] or {}, settings)
 
 
-def _instance(found: engine.Container, holder: engine.Container | None) -> Instance:
+def _instance(found: engine.Container, pause_container: engine.Container | None) -> Instance:
     return Instance(
         found.labels.get(delivery.LABEL, ""),
         found.labels.get(compose.LABEL, ""),
         found.image,
         found.started.timestamp() if found.running else None,
-        detached=holder is not None and found.joined not in ("", holder.id),
+        detached=pause_container is not None and found.joined not in ("", pause_container.id),
     )
 
 

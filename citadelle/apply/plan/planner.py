@@ -77,14 +77,14 @@ class Plan:
 def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None) -> Plan:
     """Observe the cluster, and return the plan that brings it to the desired state."""
     with ThreadPoolExecutor(1) as pool:
-        look = pool.submit(observed.look, cluster, health)
+        observing = pool.submit(observed.observing, cluster, health)
         wanted = desired.of(cluster)
-    if (seen := look.result()).edition != images.current_edition():
+    if (seen := observing.result()).edition != images.current_edition():
         wanted = desired.of(cluster, seen.edition)
     return Plan(plan(wanted, seen, scope), wanted, seen)
 
 
-def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
+def with_causes(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
     """Return the plan with each action annotated with the variables of .env that cause it."""
     if not (found.actions and found.observed.record):
         return found
@@ -99,7 +99,9 @@ def explained(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
 def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
     """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
     leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
-    if not (leader and changes and (emptied := unlogged.warning(cluster.topology, leader))):
+    if not (
+        leader and changes and (emptied := unlogged.unlogged_warning(cluster.topology, leader))
+    ):
         return found
     actions = [
         replace(one, effect=f"{one.effect} ; {emptied}") if one in changes else one

@@ -39,10 +39,10 @@ HELD_SECONDS = 25.0
 
 
 @dataclass(frozen=True)
-class Wait:
+class DrainOptions:
     """The options of the drain that precedes a pause."""
 
-    patience: DrainTimeout = field(default_factory=DrainTimeout)
+    drain_timeout: DrainTimeout = field(default_factory=DrainTimeout)
     # The primary will stop: also wait for its direct transactions, and drain session-mode pools.
     direct: bool = False
     # Work that must be done just before the clients are paused, such as a checkpoint.
@@ -73,10 +73,10 @@ class Poolers(Protocol):
 class Drain:
     """The state of one wait for long transactions."""
 
-    def __init__(self, cluster: Cluster, poolers: Poolers, wait: Wait) -> None:
+    def __init__(self, cluster: Cluster, poolers: Poolers, wait: DrainOptions) -> None:
         self.cluster, self.poolers, self.asked = cluster, poolers, wait
         writers = any(not database.read_only for database in poolers.databases)
-        self.find = transactions.finder(cluster, writers=writers, direct=wait.direct)
+        self.find = transactions.transaction_finder(cluster, writers=writers, direct=wait.direct)
         self.started, self.prepared = time.monotonic(), -math.inf
         self.calm_at: float | None = None
         self.terminated = False
@@ -113,8 +113,10 @@ class Drain:
 
     def expired(self) -> bool:
         """Tell whether the drain timeout has passed; it starts after any ``terminate_after``."""
-        patience = self.asked.patience
-        return time.monotonic() - self.started >= patience.wait + (patience.terminate_after or 0)
+        drain_timeout = self.asked.drain_timeout
+        return time.monotonic() - self.started >= drain_timeout.wait + (
+            drain_timeout.terminate_after or 0
+        )
 
     def _watching(self, work: Callable[[], Found]) -> Found:
         """Run ``work``; meanwhile, renew the timers and end early pauses that must not last."""
@@ -142,7 +144,7 @@ class Drain:
         return True
 
     def _may_terminate(self) -> bool:
-        delay = self.asked.patience.terminate_after
+        delay = self.asked.drain_timeout.terminate_after
         due = delay is not None and time.monotonic() - self.started >= delay
         return due and not (self.terminated and self.expired())
 
@@ -154,7 +156,9 @@ class Drain:
             self.poolers.begin(name)
         self._watching(lambda: transactions.terminate(self.cluster, found))
         self.terminated = True
-        console.print(f"  Transactions arrêtées :\n{plain(transactions.listed(found))}")
+        console.print(
+            f"  Transactions arrêtées :\n{plain(transactions.format_transactions(found))}"
+        )
 
     def _go_on_waiting(self, found: list[Transaction]) -> None:
         """Report new long transactions and pause idle databases; raise at the drain timeout."""
@@ -162,13 +166,15 @@ class Drain:
         if self.expired():
             raise CitadelleError(
                 f"Des transactions durent encore après {duration(waited)} d'attente :\n"
-                f"{transactions.listed(found)}\nLes clients continuent. Relancez après leur fin ; "
+                f"{transactions.format_transactions(found)}\nLes clients continuent. Relancez après leur fin ; "
                 "switchover, up, roll, update et rotate attendent davantage avec --wait SECONDES, "
                 "et les arrêtent avec --terminate-after SECONDES."
             )
         if new := [one for one in found if (one.database, one.role) not in self.named]:
             self.named |= {(one.database, one.role) for one in new}
-            console.print(f"  Transactions longues attendues :\n{plain(transactions.listed(new))}")
+            console.print(
+                f"  Transactions longues attendues :\n{plain(transactions.format_transactions(new))}"
+            )
         self._pause_idle({one.pool for one in found} - self.early.keys())
         if any(one.pool not in self.early for one in found):
             self.calm_at = time.monotonic() + CALM_SECONDS

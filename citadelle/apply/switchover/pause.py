@@ -15,12 +15,12 @@ from dataclasses import dataclass, field
 import psycopg
 
 from citadelle.apply.switchover import resume_timer, sessions
-from citadelle.apply.switchover.drain import Drain, Wait
+from citadelle.apply.switchover.drain import Drain, DrainOptions
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import Connection, Database, Order
+from citadelle.clients.pgbouncer import AdminCommand, Connection, Database
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
@@ -36,7 +36,7 @@ MARGIN_SECONDS = 1.0
 RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
 # query_wait_timeout (pgbouncer.ini), of which a database paused early may have used a part.
 USUAL_WAIT_SECONDS = 60
-DEFAULT_WAIT = Wait()
+DEFAULT_WAIT = DrainOptions()
 
 
 @dataclass
@@ -52,7 +52,7 @@ class Pause:
     expired: list[Database] = field(default_factory=list)
     # The poolers on which RESUME failed; their own timers will send it.
     unreached: set[str] = field(default_factory=set)
-    switch: resume_timer.Switch | None = None
+    switch: resume_timer.Timers | None = None
 
     def renew(self) -> None:
         """Restart the pause's countdown, unless a timer has already ended it."""
@@ -102,7 +102,7 @@ def paused(
     steps: Steps,
     wanted: Callable[[Database], bool] = lambda _: True,
     seconds: int = resume_timer.TIMER_SECONDS,
-    wait: Wait = DEFAULT_WAIT,
+    wait: DrainOptions = DEFAULT_WAIT,
 ) -> Iterator[Pause]:
     """Pause the ``wanted`` databases of every pooler during the block, for at most ``seconds``.
 
@@ -116,16 +116,18 @@ def paused(
         with steps.step("Consoles et minuteur de reprise des PgBouncer"):
             resume_timer.wait_ended(cluster.topology)
             consoles = stack.enter_context(pgbouncer.consoles(cluster))
-            known = found(cluster.topology, consoles, with_sessions=wait.direct or wait.sessions)
+            known = pausable_databases(
+                cluster.topology, consoles, with_sessions=wait.direct or wait.sessions
+            )
             databases = [d for d in known if wanted(d)]
             switch = resume_timer.arm(cluster.topology, databases, seconds)
             if seconds > resume_timer.TIMER_SECONDS:
-                stack.enter_context(_patient(consoles.values(), seconds))
+                stack.enter_context(_longer_timeouts(consoles.values(), seconds))
         pause = Pause(consoles, 0.0, seconds, switch=switch)
-        holder = _Holder(cluster, pause, databases, switch)
+        controller = _PauseController(cluster, pause, databases, switch)
         try:
             with steps.step("Fin des transactions longues, PAUSE des PgBouncer"):
-                holder.hold(Drain(cluster, holder, wait))
+                controller.hold(Drain(cluster, controller, wait))
             yield pause
         finally:
             # Resume first, so that the timers stay armed where RESUME fails.
@@ -134,13 +136,13 @@ def paused(
 
 
 @dataclass
-class _Holder:
+class _PauseController:
     """Sends the commands of one pause, and renews its timers meanwhile."""
 
     cluster: Cluster
     pause: Pause
     databases: Sequence[Database]
-    switch: resume_timer.Switch
+    switch: resume_timer.Timers
     renewed: float = field(default_factory=time.monotonic)
     undrained: int = 0
 
@@ -166,7 +168,7 @@ class _Holder:
             self.pause.resume()
             drain.again()
 
-    def _pause_all(self, orders: Sequence[Order]) -> list[Order]:
+    def _pause_all(self, orders: Sequence[AdminCommand]) -> list[AdminCommand]:
         """Pause session-mode pools while the others serve, then the rest; return the failures."""
         self.keep_alive(0)
         if first := [order for order in orders if order.database.session]:
@@ -175,7 +177,7 @@ class _Holder:
                 return refused
             if late:
                 entries = [order.database for order in late]
-                if not sessions.drain(
+                if not sessions.end_sessions(
                     self.cluster, self.consoles, entries, PAUSE_SECONDS, self.undrained
                 ):
                     self.undrained += 1
@@ -200,36 +202,40 @@ class _Holder:
             self.renewed = now
 
     @contextmanager
-    def _orders(self, databases: Sequence[Database]) -> Iterator[list[Order]]:
+    def _orders(self, databases: Sequence[Database]) -> Iterator[list[AdminCommand]]:
         with ExitStack() as stack:
             orders = []
             for database in databases:
                 self.keep_alive()
-                connection = stack.enter_context(pgbouncer.opened(self.cluster, database.pooler))
-                orders.append(Order(database, f"PAUSE {console_word(database.name)}", connection))
+                connection = stack.enter_context(
+                    pgbouncer.closing_console(self.cluster, database.pooler)
+                )
+                orders.append(
+                    AdminCommand(database, f"PAUSE {console_word(database.name)}", connection)
+                )
             yield orders
 
-    def _give(self, orders: Sequence[Order], seconds: float) -> list[Order]:
-        _quiet(self.consoles)
+    def _give(self, orders: Sequence[AdminCommand], seconds: float) -> list[AdminCommand]:
+        _wait_no_login(self.consoles)
         # Record it before PAUSE is sent, so that the end of the block always resumes it.
         self.pause.held = {o.database: time.monotonic() for o in orders} | self.pause.held
-        return pgbouncer.give(orders, seconds, self.consoles.values())
+        return pgbouncer.send_commands(orders, seconds, self.consoles.values())
 
 
 @contextmanager
-def _patient(consoles: Collection[Connection], seconds: int) -> Iterator[None]:
+def _longer_timeouts(consoles: Collection[Connection], seconds: int) -> Iterator[None]:
     """Raise the poolers' wait timeouts during the block: pgbouncer.ini's only fit a switchover."""
     try:
         for connection in consoles:
-            pgbouncer.wait_longer(connection, seconds + USUAL_WAIT_SECONDS)
+            pgbouncer.set_wait_timeouts(connection, seconds + USUAL_WAIT_SECONDS)
         yield
     finally:
         for connection in consoles:
             with suppress(CitadelleError):  # a dead pooler has nothing to reload
-                pgbouncer.read_again(connection)
+                pgbouncer.reload(connection)
 
 
-def found(
+def pausable_databases(
     topology: Topology, consoles: dict[str, Connection], *, with_sessions: bool = True
 ) -> list[Database]:
     """Return the databases of every pooler; CitadelleError when one is paused on purpose."""
@@ -248,7 +254,7 @@ def found(
     return databases
 
 
-def _quiet(consoles: dict[str, Connection]) -> None:
+def _wait_no_login(consoles: dict[str, Connection]) -> None:
     """Wait for a moment when no connection to PostgreSQL is being opened.
 
     PAUSE would close it, and PgBouncer takes that for a failed login: the first queries after

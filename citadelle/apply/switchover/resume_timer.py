@@ -72,7 +72,7 @@ DISARM = '[ ! -r "$1" ] || { read -r held _ < "$1" && [ "$held" != "$2" ]; } || 
 
 
 @dataclass(frozen=True)
-class Switch:
+class Timers:
     """The timers of one command, one in each pooler's container."""
 
     topology: Topology
@@ -99,14 +99,14 @@ class Switch:
         _everywhere(self.topology, cancel)
 
 
-def arm(topology: Topology, databases: Sequence[Database], seconds: int = TIMER_SECONDS) -> Switch:
+def arm(topology: Topology, databases: Sequence[Database], seconds: int = TIMER_SECONDS) -> Timers:
     """Start a timer of ``seconds`` in each pooler, and return once each is seen to be running.
 
     Raises:
         CitadelleError: if a timer does not start, perhaps because another command is pausing. This
             one has paused nothing, so the timers that did start will find nothing to resume.
     """
-    switch = Switch(topology, uuid.uuid4().hex)
+    switch = Timers(topology, uuid.uuid4().hex)
     _everywhere(topology, lambda pooler: _start(switch, pooler, databases, seconds))
     _everywhere(topology, lambda pooler: _wait_armed(switch, pooler))
     return switch
@@ -131,7 +131,7 @@ def wait_ended(topology: Topology) -> None:
 
 
 def timer_arguments(
-    switch: Switch, databases: Sequence[Database], pooler: str, seconds: int = TIMER_SECONDS
+    switch: Timers, databases: Sequence[Database], pooler: str, seconds: int = TIMER_SECONDS
 ) -> list[str]:
     """Return the arguments of one pooler's timer; they hold no secret."""
     port = str(switch.topology.settings.pgbouncer_port)
@@ -139,13 +139,13 @@ def timer_arguments(
     return [TOKEN, switch.token, str(seconds), DIRECTORY, port, *mine]
 
 
-def _start(switch: Switch, pooler: str, databases: Sequence[Database], seconds: int) -> None:
+def _start(switch: Timers, pooler: str, databases: Sequence[Database], seconds: int) -> None:
     container = switch.topology.container(pooler)
     arguments = timer_arguments(switch, databases, pooler, seconds)
     engine.spawn(container, "sh", "-c", TIMER, "garde", *arguments)
 
 
-def _wait_armed(switch: Switch, pooler: str) -> None:
+def _wait_armed(switch: Timers, pooler: str) -> None:
     def missing() -> str | None:
         try:
             _sh(switch.topology, pooler, ARMED, TOKEN, switch.token)

@@ -15,8 +15,8 @@ from citadelle.model.cluster import Cluster
 # transaction that opens a second connection waits on the paused pool, so few must start.
 GRACE_MS, SHORT_GRACE_MS = 1000, 100
 # After this many failed attempts, a transaction idle for this long is assumed to wait that way.
-FAILURES, IDLE_SECONDS = 3, 1.5
-DRAIN = """
+FAILURES, STUCK_SECONDS = 3, 1.5
+END_SESSIONS = """
 SET pgaudit.log = 'ddl,role';  -- or a line for each look
 SET citadelle.drain_grace = {grace};
 DO $$
@@ -43,7 +43,7 @@ SELECT count(*) FROM pg_stat_activity WHERE pid = ANY (ARRAY{pids});
 """
 
 
-def drain(
+def end_sessions(
     cluster: Cluster,
     consoles: Mapping[str, Connection],
     paused: Sequence[Database],
@@ -70,5 +70,7 @@ def drain(
             "[yellow]⚠[/] Mode session : les transactions qui restent inactives sont annulées."
         )
     grace = SHORT_GRACE_MS if failures else GRACE_MS
-    sql = DRAIN.format(pids=pids, grace=grace, seconds=seconds, forced=forced, idle=IDLE_SECONDS)
+    sql = END_SESSIONS.format(
+        pids=pids, grace=grace, seconds=seconds, forced=forced, idle=STUCK_SECONDS
+    )
     return int(postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), sql)) == 0

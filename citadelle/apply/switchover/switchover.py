@@ -20,7 +20,7 @@ import httpx
 
 from citadelle.apply.nodes import etcd_leader
 from citadelle.apply.switchover import pause, unlogged
-from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.apply.switchover.pause import Pause
 from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base import progress
@@ -81,7 +81,7 @@ class Switchover:
 
 
 def run(
-    cluster: Cluster, steps: Steps, target: str = "", patience: DrainTimeout | None = None
+    cluster: Cluster, steps: Steps, target: str = "", drain_timeout: DrainTimeout | None = None
 ) -> Switchover:
     """Switch over to the target, or by default to the synchronous standby.
 
@@ -93,9 +93,11 @@ def run(
     patroni, balancers = Patroni(cluster), Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
-    if emptied := unlogged.warning(cluster.topology, plan.leader):
+    if emptied := unlogged.unlogged_warning(cluster.topology, plan.leader):
         console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
-    wait = Wait(patience or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan))
+    wait = DrainOptions(
+        drain_timeout or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan)
+    )
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)
@@ -117,9 +119,9 @@ def run(
     seconds = time.monotonic() - start
     with steps.step("Un réplica synchrone suit le nouveau primaire"):
         # Until then, no failover would be possible without data loss.
-        alone = partial(_alone, patroni, plan.target)
+        alone = partial(_missing_standby, patroni, plan.target)
         wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
-    etcd_leader.keep_apart(cluster, steps)
+    etcd_leader.place_leader(cluster, steps)
     return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
 
 
@@ -140,7 +142,7 @@ def await_preferred(cluster: Cluster, leader: str) -> None:
     )
 
 
-def _alone(patroni: Patroni, leader: str) -> str | None:
+def _missing_standby(patroni: Patroni, leader: str) -> str | None:
     """Return the state of each node as long as none is a synchronous standby, then None."""
     if not (rows := patroni.state(leader, "/cluster").get("members")):
         return f"{leader} ne répond pas"
@@ -153,7 +155,7 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     """Check and plan a switchover; raise CitadelleError with every reason to refuse it."""
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
-    seen, members, chosen = (_caught_up if end_readers else _look)(cluster, leader, target)
+    seen, members, chosen = (_caught_up if end_readers else _poll_members)(cluster, leader, target)
     problems = cluster_problems(seen) + etcd.alarms(cluster)
     if chosen in cluster.pg and (
         patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(cluster.topology)
@@ -163,7 +165,7 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
         problems.append(wrong)
     with pgbouncer.consoles(cluster) as consoles:
-        pause.found(cluster.topology, consoles)
+        pause.pausable_databases(cluster.topology, consoles)
     if problems:
         raise _refused(problems)
     slots.await_copies(cluster.topology, leader, chosen)
@@ -176,16 +178,16 @@ def _refused(problems: Sequence[str]) -> CitadelleError:
 
 def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, Any], Members, str]:
     """Return the result of `_poll_members`, after ending queries that delay the target's replay."""
-    seen, members, chosen = _look(cluster, leader, target)
+    seen, members, chosen = _poll_members(cluster, leader, target)
     row = members.get(chosen, {})
-    if cluster_problems(seen) or row.get("role") != "sync_standby" or _near(row):
+    if cluster_problems(seen) or row.get("role") != "sync_standby" or _low_lag(row):
         return seen, members, chosen
     console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
     engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
-    return _look(cluster, leader, target, REPLAY_SECONDS)
+    return _poll_members(cluster, leader, target, REPLAY_SECONDS)
 
 
-def _look(
+def _poll_members(
     cluster: Cluster, leader: str, target: str, seconds: float = 0
 ) -> tuple[dict[str, Any], Members, str]:
     """Return Patroni's view, its members and the target, once that has caught up or on timeout."""
@@ -197,7 +199,7 @@ def _look(
         seen = _cluster(patroni, leader)
         members = {row["name"]: row for row in seen["members"]}
         chosen = target or choose(cluster.topology, members)
-        if _near(members.get(chosen, {})) or time.monotonic() > deadline:
+        if _low_lag(members.get(chosen, {})) or time.monotonic() > deadline:
             return seen, members, chosen
         time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
 
@@ -221,7 +223,7 @@ def choose(topology: Topology, members: Members) -> str:
     return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
 
 
-def _near(row: Mapping[str, Any]) -> bool:
+def _low_lag(row: Mapping[str, Any]) -> bool:
     """Tell whether a node has almost nothing to receive or replay; an unknown lag is too much."""
     lags = (row.get(key, 0) for key in ("lag", "replay_lag"))
     return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
@@ -254,7 +256,7 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
         "pourraient y manquer": row["role"] != "sync_standby",
         f"{node} ne réplique pas ({words.state(row['state'])})": row["state"] != "streaming",
         f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
-        f"{size(LAG_BYTES)})": not _near(row),
+        f"{size(LAG_BYTES)})": not _low_lag(row),
         f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
         or bool(tags.get("nofailover")),
     }

@@ -24,7 +24,7 @@ SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
 ANSWER_SECONDS = 10
 SHOWN = 5
 # The cluster's own sessions use a Unix socket, so they have no client address.
-LONG = f"""
+LONG_TRANSACTIONS = f"""
 SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
   usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
 FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
@@ -65,7 +65,9 @@ class Transaction:
         )
 
 
-def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], list[Transaction]]:
+def transaction_finder(
+    cluster: Cluster, *, writers: bool, direct: bool
+) -> Callable[[], list[Transaction]]:
     """Return a function that lists the transactions of read-only pools, oldest first.
 
     ``writers`` adds those of all pooled clients; ``direct`` adds the primary's direct sessions.
@@ -76,12 +78,14 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
 
     def on(node: str) -> Iterator[Transaction]:
         try:
-            said = postgres.run_sql(cluster.topology, node, LONG, seconds=ANSWER_SECONDS)
+            output = postgres.run_sql(
+                cluster.topology, node, LONG_TRANSACTIONS, seconds=ANSWER_SECONDS
+            )
         except CitadelleError:
             if node == leader:
                 raise
             return  # a replica that is down has no reader
-        for pid, start, database, role, seconds, address in json.loads(said):
+        for pid, start, database, role, seconds, address in json.loads(output):
             pool = entry(database, "" if node == leader else "_ro") if address in poolers else ""
             if pool or (direct and node == leader and seconds > LONG_SECONDS):
                 yield Transaction(node, pid, start, database, role, seconds, pool)
@@ -94,7 +98,7 @@ def finder(cluster: Cluster, *, writers: bool, direct: bool) -> Callable[[], lis
     return find
 
 
-def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> None:
+def await_overflowed(cluster: Cluster, node: str, drain_timeout: DrainTimeout) -> None:
     """Wait for, or end, the transactions whose subtransaction cache has overflowed.
 
     A restarted replica would refuse connections until they end.
@@ -116,11 +120,15 @@ def await_overflowed(cluster: Cluster, node: str, patience: DrainTimeout) -> Non
     )
     why = f"Redémarré, {node} resterait fermé jusqu'à leur fin (plus de 64 savepoints) :\n{named}"
     console.print(f"  Transactions attendues. {plain(why)}")
-    delay = patience.wait if patience.terminate_after is None else patience.terminate_after
+    delay = (
+        drain_timeout.wait
+        if drain_timeout.terminate_after is None
+        else drain_timeout.terminate_after
+    )
     deadline = time.monotonic() + delay
     while (left := find().keys() & first) and time.monotonic() < deadline:
         time.sleep(SEEN_SECONDS)  # not `wait_until`: a failed query must not end the wait early
-    if left and patience.terminate_after is None:
+    if left and drain_timeout.terminate_after is None:
         advice = "Relancez après, ou voyez --wait et --terminate-after."
         raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}")
     terminate(cluster, (first[key] for key in left))
@@ -135,7 +143,7 @@ def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
         postgres.run_sql(cluster.topology, node, TERMINATE.format(", ".join(rows)))
 
 
-def listed(found: Sequence[Transaction]) -> str:
+def format_transactions(found: Sequence[Transaction]) -> str:
     """Format the oldest transactions, one per line."""
     more = [f"… et {len(found) - SHOWN} de plus"] if len(found) > SHOWN else []
     return "\n".join(f"    {one}" for one in (*found[:SHOWN], *more))

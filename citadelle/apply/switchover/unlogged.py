@@ -10,31 +10,35 @@ from citadelle.base.progress import printable
 from citadelle.clients import postgres
 from citadelle.model.topology import Topology
 
-SHOWN = 20
+SHOWN_TABLES = 20
 # The databases that contain an init fork, which only UNLOGGED relations have.
-DATABASES = """
+UNLOGGED_DATABASES = """
 SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
 WHERE datallowconn AND datconnlimit <> -2
   AND EXISTS (SELECT FROM pg_ls_dir('base/' || oid, true, false) AS f WHERE f LIKE '%\\_init');
 """
 # A table is judged by its file's size, which takes no lock and runs no application function.
-TABLES = """
+UNLOGGED_TABLES = """
 SELECT coalesce(json_agg(oid::regclass::text ORDER BY relname), '[]') FROM pg_class
 WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r'
   THEN (pg_stat_file(pg_relation_filepath(oid), true)).size > 0 END;
 """
 
 
-def warning(topology: Topology, leader: str) -> str:
+def unlogged_warning(topology: Topology, leader: str) -> str:
     """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
     try:
         found = [
             f"{table} (base {name})"
-            for name in json.loads(postgres.run_sql(topology, leader, DATABASES))
-            for table in json.loads(postgres.run_sql(topology, leader, TABLES, database=name))
+            for name in json.loads(postgres.run_sql(topology, leader, UNLOGGED_DATABASES))
+            for table in json.loads(
+                postgres.run_sql(topology, leader, UNLOGGED_TABLES, database=name)
+            )
         ]
     except CitadelleError:
         return f"les tables UNLOGGED seront vidées ; {leader} n'a pas dit s'il en a"
-    more = f" et {quantity(len(found) - SHOWN, 'autre')}" if len(found) > SHOWN else ""
-    names = printable(", ".join(found[:SHOWN]) + more)
+    more = (
+        f" et {quantity(len(found) - SHOWN_TABLES, 'autre')}" if len(found) > SHOWN_TABLES else ""
+    )
+    names = printable(", ".join(found[:SHOWN_TABLES]) + more)
     return names and f"tables UNLOGGED vidées : {names} ; ALTER TABLE … SET LOGGED les garde"

@@ -27,9 +27,9 @@ from citadelle.audit.controls import (
 AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("TLS et ports", tls.CONTROLS),
     ("Certificats", certificates.CONTROLS),
-    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.DIRECTORY, people.LIMITS)),
-    ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.CONTROLS),
-    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.ADMINISTRATION)),
+    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.LDAP_CONTROL, people.ROLE_LIMITS_CONTROL)),
+    ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.RESOURCE_CONTROLS),
+    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.DBA_CONTROL)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),
     ("Réplication", replication.CONTROLS),
     ("Sauvegardes", saved.CONTROLS),
@@ -37,7 +37,7 @@ AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("etcd", dcs.CONTROLS),
     ("HAProxy et passerelles", balancers.CONTROLS),
     ("PgBouncer", poolers.CONTROLS),
-    ("Conteneurs", containers.CONTROLS + vip.CONTROLS),
+    ("Conteneurs", containers.CONTROLS + vip.VIP_CONTROLS),
     ("Secrets", secrets.CONTROLS),
     ("Limites connues", limits.CONTROLS),
 )

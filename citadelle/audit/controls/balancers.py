@@ -11,7 +11,7 @@ import httpx
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import versions
 from citadelle.audit.controls.probes import answer_in_clear, startup
-from citadelle.audit.reads import everywhere, inside, inside_command, judged
+from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.clients.haproxy import ADMIN_SOCKET, SOCKET
@@ -65,11 +65,9 @@ def _not_reloaded(cluster: Cluster, name: str) -> Iterator[str]:
 
 def _check_config(cluster: Cluster, faults: Faults, good: str, words: str) -> Finding:
     """Check every proxy's configuration file, and that it is the one in force."""
-    found = everywhere(
-        proxies(cluster), lambda name: [*_not_reloaded(cluster, name), *faults(name)]
-    )
+    found = on_each(proxies(cluster), lambda name: [*_not_reloaded(cluster, name), *faults(name)])
     command = inside_command(cluster, proxies(cluster)[0], "grep", "--extended-regexp", words, FILE)
-    return judged(found, f"{', '.join(proxies(cluster))} : {good}", command)
+    return conclude(found, f"{', '.join(proxies(cluster))} : {good}", command)
 
 
 def _peers_verified(cluster: Cluster) -> Finding:
@@ -147,8 +145,8 @@ def _stats_socket(cluster: Cluster) -> Finding:
 
     good = f"{', '.join(proxies(cluster))} : mode 600 ; « show env » : Permission denied"
     argv = ("sh", "-c", f"echo show env | socat - {SOCKET}")
-    return judged(
-        everywhere(proxies(cluster), faults),
+    return conclude(
+        on_each(proxies(cluster), faults),
         good,
         inside_command(cluster, proxies(cluster)[0], *argv),
     )
@@ -180,7 +178,7 @@ def _admin_page(cluster: Cluster) -> Finding:
     ca = clients_file(cluster.home, "admin").relative_to(cluster.home.path)
     good = "sans mot de passe : 401 ; POST avec : 405 ; mot de passe haché (SHA-512)"
     command = f"curl --include --cacert {ca} https://{point.host}:{point.port}/"
-    return judged(everywhere(cluster.haproxy, faults), good, command)
+    return conclude(on_each(cluster.haproxy, faults), good, command)
 
 
 def _rejects_cleartext(cluster: Cluster) -> Finding:
@@ -196,7 +194,7 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
     point = cluster.topology.endpoint("rw", cluster.haproxy[0])
     good = f"{', '.join(cluster.haproxy)} : un démarrage sans TLS est coupé sans réponse"
     command = f"psql 'host={point.host} port={point.port} user={s.app_user} sslmode=disable'"
-    return judged(everywhere(cluster.haproxy, faults), good, command)
+    return conclude(on_each(cluster.haproxy, faults), good, command)
 
 
 def _version(cluster: Cluster) -> Finding:
@@ -210,10 +208,10 @@ def _version(cluster: Cluster) -> Finding:
         elif not versions.has_fixes(output, FIXED, FIXED_BY_DEBIAN):
             yield f"{output.split(' - ')[0]} (attendu : {FIXED_BY_DEBIAN})"
 
-    output = next(iter(versions.said(cluster, "HAProxy").values()))
+    output = next(iter(versions.reported(cluster, "HAProxy").values()))
     good = f"{output.split(' - ')[0]} : branche suivie à long terme, corrections reçues"
-    return judged(
-        everywhere(proxies(cluster), faults),
+    return conclude(
+        on_each(proxies(cluster), faults),
         good,
         inside_command(cluster, proxies(cluster)[0], "haproxy", "-v"),
     )

@@ -9,10 +9,10 @@ import yaml
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import (
-    everywhere,
+    conclude,
     inside,
     inside_command,
-    judged,
+    on_each,
     parameters,
     parameters_command,
     sql,
@@ -27,7 +27,7 @@ SELECT name || ' : ' || source FROM pg_settings
 WHERE source NOT IN ('command line', 'override')
     AND name NOT IN ('search_path', 'pgaudit.log') AND name = ANY ('{%s}');
 """
-FORGOTTEN = "idle_in_transaction_session_timeout"
+IDLE_XACT = "idle_in_transaction_session_timeout"
 GOVERNOR = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'governor';"
 # This prints how much a PostgreSQL process may allocate (getrlimit(2), RLIMIT_DATA).
 READ_DATA_LIMIT = (
@@ -40,9 +40,9 @@ def _command_line(cluster: Cluster) -> Finding:
     text = render.files(cluster.topology, container, "")["patroni.yml"]
     names = yaml.safe_load(text)["postgresql"]["parameters"]
     query = NOT_PINNED % ",".join(names)
-    faults = everywhere(cluster.pg, lambda node: sql(cluster, node, query))
+    faults = on_each(cluster.pg, lambda node: sql(cluster, node, query))
     good = f"{len(names)} réglages fixés sur la ligne de commande, que n'emporte aucun fichier"
-    return judged(faults, good, sql_command(cluster, cluster.pg[0], query))
+    return conclude(faults, good, sql_command(cluster, cluster.pg[0], query))
 
 
 def _memory(cluster: Cluster) -> Finding:
@@ -55,8 +55,8 @@ def _memory(cluster: Cluster) -> Finding:
             yield "personne ne surveille mémoire et verrous (docker/postgres/governor.py)"
 
     good = "chaque session est bornée, et leur somme surveillée"
-    return judged(
-        everywhere(cluster.pg, faults), good, inside_command(cluster, cluster.pg[0], *argv)
+    return conclude(
+        on_each(cluster.pg, faults), good, inside_command(cluster, cluster.pg[0], *argv)
     )
 
 
@@ -64,14 +64,14 @@ def _disk_and_connections(cluster: Cluster) -> Finding:
     unbounded = {
         "temp_file_limit": "-1",
         "max_slot_wal_keep_size": "-1",
-        FORGOTTEN: "0",
+        IDLE_XACT: "0",
         "reserved_connections": "0",
     }
     good = "fichiers temporaires, WAL retenu, transactions oubliées et connexions ont une borne"
-    if re.fullmatch(r"0[a-z]*", dict(cluster.settings.pg_settings).get(FORGOTTEN, "")):
-        del unbounded[FORGOTTEN]
+    if re.fullmatch(r"0[a-z]*", dict(cluster.settings.pg_settings).get(IDLE_XACT, "")):
+        del unbounded[IDLE_XACT]
         good = (
-            f"Choix de PG_SETTINGS, une transaction oubliée n'est jamais coupée : {FORGOTTEN} = 0\n"
+            f"Choix de PG_SETTINGS, une transaction oubliée n'est jamais coupée : {IDLE_XACT} = 0\n"
             "fichiers temporaires, WAL retenu et connexions ont une borne"
         )
 
@@ -79,10 +79,10 @@ def _disk_and_connections(cluster: Cluster) -> Finding:
         found = parameters(cluster, node)
         yield from (f"{n} = {v} : sans borne" for n, v in unbounded.items() if found[n] == v)
 
-    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, unbounded))
+    return conclude(on_each(cluster.pg, faults), good, parameters_command(cluster, unbounded))
 
 
-CONTROLS = (
+RESOURCE_CONTROLS = (
     Control("PG-40", "Réglages fixés au démarrage", ("Manuel PostgreSQL 17, 19.1",), _command_line),
     Control("PG-41", "Mémoire et verrous : une session ne prend pas tout", (), _memory),
     Control(

@@ -11,11 +11,11 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import judged, once
+from citadelle.audit.reads import cached, conclude
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import checks, foreign, policy
-from citadelle.pki.checks import Disk
+from citadelle.pki.checks import DiskState
 from citadelle.pki.site import anchors, judgment
 from citadelle.pki.site.folder import ANCHORS, SERVED, folders
 from citadelle.pki.store import AUTHORITY, Stored, certificates
@@ -25,8 +25,8 @@ CHECK = "invoke certs.check"
 LIST = "invoke certs.list"
 
 
-@once
-def _disk(cluster: Cluster) -> Disk:
+@cached
+def _disk(cluster: Cluster) -> DiskState:
     return checks.read(cluster)
 
 
@@ -36,9 +36,9 @@ def _certificates(cluster: Cluster) -> list[tuple[Stored, x509.Certificate]]:
 
 def _valid(cluster: Cluster) -> Finding:
     """Check chains, names, usages and dates with the same code as ``invoke up``."""
-    found = checks.judge(_disk(cluster), 0, 0)
+    found = checks.find_problems(_disk(cluster), 0, 0)
     good = f"{len(_certificates(cluster))} certificats : chaîne, noms, usages et dates conformes"
-    return judged(map(str, found), good, CHECK)
+    return conclude(map(str, found), good, CHECK)
 
 
 def _algorithms(cluster: Cluster) -> Finding:
@@ -52,7 +52,7 @@ def _algorithms(cluster: Cluster) -> Finding:
                 yield f"{stored.base}.crt : signature autre que SHA-256"
 
     good = f"{len(_certificates(cluster))} certificats : clés P-256, signatures ECDSA et SHA-256"
-    return judged(faults(), good, _openssl(cluster))
+    return conclude(faults(), good, _openssl(cluster))
 
 
 def _openssl(cluster: Cluster) -> str:
@@ -73,7 +73,7 @@ def _short_lived(cluster: Cluster) -> Finding:
 
     ends = [(certificate.not_valid_after_utc - now).days for _, certificate in leaves]
     good = f"{len(leaves)} certificats d'au plus {most} jours ; il en reste {min(ends, default=0)}"
-    return judged(faults(), good, LIST)
+    return conclude(faults(), good, LIST)
 
 
 def _private_keys(cluster: Cluster) -> Finding:
@@ -90,7 +90,7 @@ def _private_keys(cluster: Cluster) -> Finding:
 
     where = pki.relative_to(cluster.home.path)
     good = f"{len(list(pki.glob('*/*.key')))} clés en mode 600, répertoires en 700"
-    return judged(faults(), good, f"find {where} -name '*.key' -printf '%m %p\\n'")
+    return conclude(faults(), good, f"find {where} -name '*.key' -printf '%m %p\\n'")
 
 
 def _separate_authorities(cluster: Cluster) -> Finding:
@@ -108,7 +108,7 @@ def _separate_authorities(cluster: Cluster) -> Finding:
                     yield f"{stored.base}.crt : signé par l'autorité « {plane} »"
 
     good = f"{len(PLANES)} autorités, aucune ne signe pour un autre usage"
-    return judged(faults(), good, LIST)
+    return conclude(faults(), good, LIST)
 
 
 def _serials(cluster: Cluster) -> Finding:
@@ -120,7 +120,7 @@ def _serials(cluster: Cluster) -> Finding:
             if other != f"{plane}/{name}":
                 faults.append(f"{plane}/{name} : même numéro de série que {other}")
     good = f"{len(found)} numéros de série, tous différents, toutes autorités confondues"
-    return judged(faults, good, LIST)
+    return conclude(faults, good, LIST)
 
 
 def _no_etcd_login(cluster: Cluster) -> Finding:
@@ -130,14 +130,16 @@ def _no_etcd_login(cluster: Cluster) -> Finding:
         for name, certificate in certificates(cluster.home, "dcs-client")
         if name != AUTHORITY and certificate.subject.rdns
     ]
-    return judged(faults, "autorité dcs-client : aucun certificat ne porte de CN", LIST)
+    return conclude(faults, "autorité dcs-client : aucun certificat ne porte de CN", LIST)
 
 
 def _site_authority(cluster: Cluster) -> Finding:
     """Check the certificates that the site's CA signed, and that no component trusts that CA."""
     home = cluster.home
     faults = [*map(str, judgment.problems(cluster, 0))]
-    faults += foreign.among(home, [(plane, AUTHORITY) for plane in ("server", "admin")]).values()
+    faults += foreign.foreign_certificates(
+        home, [(plane, AUTHORITY) for plane in ("server", "admin")]
+    ).values()
     signers = set()
     for one in folders(home):
         trusted, signed = one.read(ANCHORS), one.signed(one.read(SERVED))
@@ -147,7 +149,7 @@ def _site_authority(cluster: Cluster) -> Finding:
             for extra in {*trusted} - {*anchors.needed(one, signed, trusted)}
         ]
     good = f"{', '.join(sorted(signers))} : chaînes vérifiées, racine inconnue des composants"
-    return judged(faults, good if signers else "aucune : Citadelle signe tout", CHECK)
+    return conclude(faults, good if signers else "aucune : Citadelle signe tout", CHECK)
 
 
 CONTROLS = (

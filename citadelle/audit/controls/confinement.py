@@ -137,7 +137,7 @@ def ports(expected: Expected, found: Confinement) -> Iterator[str]:
             yield f"port publié {state} : {host or 'toutes les adresses'}:{at} vers {key}"
 
 
-def lasting(expected: Expected, found: Confinement) -> Iterator[str]:
+def restart_and_health(expected: Expected, found: Confinement) -> Iterator[str]:
     """Yield a fault for a wrong restart policy or a missing health check."""
     if (policy := found.container.restart_policy) != "unless-stopped":
         yield f"politique de redémarrage « {policy} »"
@@ -155,10 +155,10 @@ def image(expected: Expected, found: Confinement) -> Iterator[str]:
     """Yield a fault for an outdated image, or for an unexpected variable or label."""
     if (name := found.container.image) != expected.image:
         yield f"image {name} au lieu de {expected.image}"
-    yield from described(found)
+    yield from unexpected_metadata(found)
 
 
-def described(found: Confinement | Image) -> Iterator[str]:
+def unexpected_metadata(found: Confinement | Image) -> Iterator[str]:
     """Yield the name, never the value, of each unexpected variable or label."""
     for name in found.variables:
         if name not in VARIABLES:

@@ -12,8 +12,8 @@ from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import confinement, fleet, inside, isolation
 from citadelle.audit.controls.confinement import Rule
 from citadelle.audit.controls.inside import KernelRule
-from citadelle.audit.controls.rights import expected
-from citadelle.audit.reads import inside_command, judged
+from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.reads import conclude, inside_command
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import disk_checks, freshness
@@ -30,18 +30,18 @@ LATE_DAYS = 31
 def _inventory(cluster: Cluster) -> Finding:
     """Check that the topology's containers all exist and run, and that there is no other."""
     found = fleet.inspected(cluster)
-    wanted = {row.name for row in expected(cluster.topology)}
+    wanted = {row.name for row in expected_containers(cluster.topology)}
 
     def faults() -> Iterator[str]:
         yield from (f"{name} : absent" for name in sorted(wanted - found.keys()))
         for name, item in sorted(found.items()):
-            if name not in wanted and not fleet.operators(item):
+            if name not in wanted and not fleet.is_operator_container(item):
                 yield f"{name} : inconnu de la topologie"
             elif (state := item.container.status) != "running":
                 yield f"{name} : {state}"
 
     good = f"{len(wanted)} conteneurs, tous attendus et en marche"
-    return judged(faults(), good, f"docker ps --all --filter {_label(cluster)}")
+    return conclude(faults(), good, f"docker ps --all --filter {_label(cluster)}")
 
 
 def _label(cluster: Cluster) -> str:
@@ -66,14 +66,14 @@ def _by_rules(
     """
 
     def check(cluster: Cluster) -> Finding:
-        rows = expected(cluster.topology)
+        rows = expected_containers(cluster.topology)
         command = f"docker inspect --format '{{{{.Name}}}} {{{{json {show}}}}}' {_all(cluster)}"
         if kernels:
-            command += "\n" + inside_command(cluster, rows[0].name, "sh", "-c", inside.READ)
+            command += "\n" + inside_command(cluster, rows[0].name, "sh", "-c", inside.READ_PROC)
         count = f"{len(rows)} conteneurs : {good}"
         if vip_note and (names := [row.name for row in rows if row.rights.host_network]):
             count += f" ; sauf {', '.join(names)} : {vip_note} (CT-30)"
-        return judged(_faults(cluster, rules, kernels), count, command)
+        return conclude(_faults(cluster, rules, kernels), count, command)
 
     return check
 
@@ -81,20 +81,22 @@ def _by_rules(
 def _faults(
     cluster: Cluster, rules: tuple[Rule, ...], kernels: tuple[KernelRule, ...]
 ) -> Iterator[str]:
-    for row in expected(cluster.topology):
+    for row in expected_containers(cluster.topology):
         if row.name not in fleet.inspected(cluster):
             yield f"{row.name} : absent"
             continue
         found = [fault for rule in rules for fault in rule(row, fleet.inspected(cluster)[row.name])]
         if kernels:
-            read = fleet.kernel(cluster)[row.name]
+            read = fleet.proc_states(cluster)[row.name]
             found += [fault for rule in kernels for fault in rule(row, read)]
         yield from (f"{row.name} : {fault}" for fault in found)
 
 
 def _volumes(cluster: Cluster) -> Finding:
     """Check the volumes' drivers and options: a local volume can hide a bind mount."""
-    names = sorted({name for row in expected(cluster.topology) for name, _, _ in row.mounts})
+    names = sorted(
+        {name for row in expected_containers(cluster.topology) for name, _, _ in row.mounts}
+    )
     found = [*map(engine.volumes.get, names)]
     described = {
         f"{cluster.name}_{volume}": engine.volumes.bind(directory)
@@ -107,7 +109,7 @@ def _volumes(cluster: Cluster) -> Finding:
     ]
     good = f"{len(found)} volumes gérés par le moteur, sans option"
     good += " hors les disques de machines.yml" if described else ""
-    return judged(faults, good, f"docker volume inspect {' '.join(names)}")
+    return conclude(faults, good, f"docker volume inspect {' '.join(names)}")
 
 
 def _disks(cluster: Cluster) -> Finding:
@@ -119,29 +121,29 @@ def _disks(cluster: Cluster) -> Finding:
         place = engine.execute(topology.container(node), "realpath", f"{PGDATA}/pg_wal")
         faults += [] if place.startswith(f"{WAL}/") else [f"wal-{node} : avec les données"]
     good = f"{len(wanted)} volumes sur leur disque" if wanted else "aucun disque dédié n'est décrit"
-    return judged(faults, good, "invoke disks")
+    return conclude(faults, good, "invoke disks")
 
 
 def _images(cluster: Cluster) -> Finding:
     """Check that no image defines an unexpected variable or label."""
-    accounts = {row.image: row for row in expected(cluster.topology)}
+    accounts = {row.image: row for row in expected_containers(cluster.topology)}
     found = {tag: engine.images.get(tag) for tag in accounts}
 
     def faults() -> Iterator[str]:
         for tag, image in found.items():
-            yield from (f"{tag} : {fault}" for fault in confinement.described(image))
+            yield from (f"{tag} : {fault}" for fault in confinement.unexpected_metadata(image))
 
     good = f"{len(found)} images : ni variable ni étiquette inattendue"
-    return judged(faults(), good, f"docker image inspect {' '.join(accounts)}")
+    return conclude(faults(), good, f"docker image inspect {' '.join(accounts)}")
 
 
 def _bases(cluster: Cluster) -> Finding:
     """Check that the images' labels all name the same base image, pinned by digest."""
-    names = sorted({row.image for row in expected(cluster.topology)})
+    names = sorted({row.image for row in expected_containers(cluster.topology)})
     found = {engine.images.get(name).labels.get("base", "base inconnue") for name in names}
     faults = sorted(base for base in found if len(found) > 1 or "@sha256:" not in base)
     command = f"docker image inspect --format '{{{{json .Config.Labels}}}}' {' '.join(names)}"
-    return judged(faults, f"{len(names)} images faites de {', '.join(found)}", command)
+    return conclude(faults, f"{len(names)} images faites de {', '.join(found)}", command)
 
 
 def _security_updates(cluster: Cluster) -> Finding:
@@ -153,7 +155,7 @@ def _security_updates(cluster: Cluster) -> Finding:
     late = (freshness.today() - day).days
     faults = [f"corrections de Debian jusqu'au {day} seulement, il y a {late} jours"]
     good = f"corrections de Debian reçues jusqu'au {day} (au plus {LATE_DAYS} jours)"
-    return judged(faults if late > LATE_DAYS else [], good, "invoke update --check")
+    return conclude(faults if late > LATE_DAYS else [], good, "invoke update --check")
 
 
 CONTROLS = (
@@ -166,7 +168,7 @@ CONTROLS = (
             "comptes de la table",
             ".Config.User",
             confinement.account,
-            kernels=(inside.accounts,),
+            kernels=(inside.process_accounts,),
         ),
     ),
     Control(
@@ -177,7 +179,7 @@ CONTROLS = (
             "CapAdd, CapPrm, CapEff, CapBnd conformes ; CapInh et CapAmb vides, hors résolveur",
             ".HostConfig.CapAdd",
             confinement.added_capabilities,
-            kernels=(inside.capabilities,),
+            kernels=(inside.process_capabilities,),
             vip_note="NET_ADMIN et NET_RAW transmises à keepalived",
         ),
     ),
@@ -200,7 +202,7 @@ CONTROLS = (
             "filtre en place (Seccomp: 2), aucune protection retirée",
             ".HostConfig.SecurityOpt",
             confinement.protections,
-            kernels=(inside.system_calls,),
+            kernels=(inside.seccomp,),
         ),
     ),
     Control(
@@ -211,7 +213,7 @@ CONTROLS = (
             "seuls les données et les tmpfs listés s'écrivent",
             ".HostConfig.ReadonlyRootfs",
             confinement.root_file_system,
-            kernels=(inside.writable_places,),
+            kernels=(inside.writable_mounts,),
         ),
     ),
     Control(
@@ -257,9 +259,12 @@ CONTROLS = (
         _by_rules("réseaux de la topologie", ".NetworkSettings.Networks", confinement.networks),
     ),
     Control(
-        "CT-14", "Réseaux internes, sans traduction d'adresse ni inconnu", (), isolation.networks
+        "CT-14",
+        "Réseaux internes, sans traduction d'adresse ni inconnu",
+        (),
+        isolation.check_networks,
     ),
-    Control("CT-15", "Aucune connexion n'aboutit hors du cluster", (), isolation.way_out),
+    Control("CT-15", "Aucune connexion n'aboutit hors du cluster", (), isolation.check_egress),
     Control(
         "CT-16",
         "Ports publiés : ceux de .env, sur BIND_ADDRESS seulement",
@@ -273,7 +278,7 @@ CONTROLS = (
         _by_rules(
             "unless-stopped ; contrôle de santé, sauf là où rien ne sert",
             ".Config.Healthcheck",
-            confinement.lasting,
+            confinement.restart_and_health,
         ),
     ),
     Control(

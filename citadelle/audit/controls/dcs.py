@@ -10,7 +10,7 @@ from typing import Any
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import versions
-from citadelle.audit.reads import everywhere, inside_command, judged, once
+from citadelle.audit.reads import cached, conclude, inside_command, on_each
 from citadelle.clients import etcd, https
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.etcd_users import PATRONI_ROLE
@@ -24,7 +24,7 @@ MANUAL = "Manuel etcd 3.5, Role-based access control"
 LEASES = 50
 
 
-@once
+@cached
 def _session(cluster: Cluster, user: str) -> Etcd:
     s = cluster.settings
     secret = s.etcd_root_password if user == "root" else s.etcd_patroni_password
@@ -62,7 +62,7 @@ def _authentication(cluster: Cluster) -> Finding:
         [] if "user name is empty" in reason else [f"lecture sans mot de passe : {reason or 'OK'}"]
     )
     good = f"lecture avec un certificat, sans mot de passe : refus (« {reason} »)"
-    return judged(faults, good, _command("auth status"))
+    return conclude(faults, good, _command("auth status"))
 
 
 def _users(cluster: Cluster) -> Finding:
@@ -72,7 +72,7 @@ def _users(cluster: Cluster) -> Finding:
     found = {name: call("/auth/user/get", {"name": name}).get("roles", []) for name in names}
     faults = [f"utilisateurs et rôles : {found}"] if found != wanted else []
     good = "deux utilisateurs, root et patroni, un rôle chacun"
-    return judged(faults, good, _command("user list"))
+    return conclude(faults, good, _command("user list"))
 
 
 def _role(cluster: Cluster) -> Finding:
@@ -81,7 +81,7 @@ def _role(cluster: Cluster) -> Finding:
     wanted = [etcd.range_of(prefix) | {"permType": "READWRITE"}]
     faults = [f"droits du rôle {PATRONI_ROLE} : {granted}"] if granted != wanted else []
     good = f"une seule plage, lecture et écriture : {prefix} (barre finale comprise)"
-    return judged(faults, good, _command(f"role get {PATRONI_ROLE}"))
+    return conclude(faults, good, _command(f"role get {PATRONI_ROLE}"))
 
 
 def _outside_prefix(cluster: Cluster) -> Finding:
@@ -101,7 +101,7 @@ def _outside_prefix(cluster: Cluster) -> Finding:
                 yield f"{PATRONI_USER} lit {name} : {reason or 'accordé'}"
 
     good = f"{', '.join(tries)} : « permission denied »"
-    return judged(faults(), good, _command("get --prefix / --keys-only", PATRONI_USER))
+    return conclude(faults(), good, _command("get --prefix / --keys-only", PATRONI_USER))
 
 
 def _profiler(cluster: Cluster) -> Finding:
@@ -121,16 +121,16 @@ def _profiler(cluster: Cluster) -> Finding:
         f"--cacert {folder}/ca.crt --cert {folder}/operator.crt --key {folder}/operator.key "
         f"https://{first}:{port}/debug/pprof/"
     )
-    return judged(everywhere(cluster.etcd, faults), "/debug/pprof/ : 404", command)
+    return conclude(on_each(cluster.etcd, faults), "/debug/pprof/ : 404", command)
 
 
 def _version(cluster: Cluster) -> Finding:
     """Check etcd's version: its package index is undated, so nothing else reveals a rollback."""
-    found = versions.said(cluster, "etcd")
+    found = versions.reported(cluster, "etcd")
     least = versions.numbers(ETCD_MINIMUM)
     faults = [f"{name} : {text}" for name, text in found.items() if versions.numbers(text) < least]
     command = inside_command(cluster, cluster.etcd[0], "etcd", "--version")
-    return judged(faults, f"au moins {ETCD_MINIMUM}", command)
+    return conclude(faults, f"au moins {ETCD_MINIMUM}", command)
 
 
 def _leases(cluster: Cluster) -> Finding:
@@ -138,7 +138,7 @@ def _leases(cluster: Cluster) -> Finding:
     count = len(_session(cluster, "root").call("/lease/leases", {}).get("leases", []))
     faults = [f"{count} baux : quelqu'un en crée sans fin"] if count > LEASES else []
     good = f"{count} baux (quelques-uns par nœud PostgreSQL ; au plus {LEASES})"
-    return judged(faults, good, _command("lease list"))
+    return conclude(faults, good, _command("lease list"))
 
 
 CONTROLS = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.audit.control import Finding
-from citadelle.audit.reads import everywhere, inside, judged
+from citadelle.audit.reads import conclude, inside, on_each
 from citadelle.model.cluster import Cluster
 
 NODE_FOLDERS = {
@@ -21,7 +21,7 @@ REPOSITORY_FOLDERS = {
 # This script takes the path of sysfs and some folders, and prints the unencrypted folders with
 # their device. An LVM or RAID device is encrypted if all its underlying devices are. dm-integrity
 # and dm-verity also have a CRYPT- prefix, but do not encrypt.
-IN_CLEAR = """
+LIST_UNENCRYPTED = """
 encrypted() (
   grep -Eqs '^CRYPT-(LUKS|PLAIN)' "$1/dm/uuid" && exit
   [ ! -e "$1/partition" ] || set -- "$1/.."
@@ -36,7 +36,7 @@ done
 """
 
 
-def at_rest(cluster: Cluster) -> Finding:
+def _encryption_at_rest(cluster: Cluster) -> Finding:
     """Check in each server's sysfs that data, WAL, logs and backups are stored on dm-crypt."""
     topology = cluster.topology
     folders = dict.fromkeys(cluster.pg, NODE_FOLDERS) | {
@@ -44,10 +44,10 @@ def at_rest(cluster: Cluster) -> Finding:
     }
 
     def faults(name: str) -> Iterator[str]:
-        output = inside(cluster, name, "sh", "-c", IN_CLEAR, "sh", "/sys", *folders[name])
+        output = inside(cluster, name, "sh", "-c", LIST_UNENCRYPTED, "sh", "/sys", *folders[name])
         rows = map(str.split, output.splitlines())
         if clear := ", ".join(f"{folders[name][folder]} ({device})" for folder, device in rows):
             yield f"sans dm-crypt sur {topology.container(name).machine.name} : {clear}"
 
     good = "données, WAL, journaux et sauvegardes sur dm-crypt"
-    return judged(everywhere([*folders], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")
+    return conclude(on_each([*folders], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")

@@ -13,7 +13,7 @@ from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 
 # This script skips a process that has exited, and reports one whose files it cannot read.
-READ = (
+READ_PROCESSES = (
     "for file in /proc/[0-9]*/environ /proc/[0-9]*/cmdline; do "
     'if cat "$file" 2>/dev/null; then echo "=== lu $file"; '
     'elif [ -e "$file" ]; then echo "=== caché $file"; fi; done'
@@ -21,7 +21,9 @@ READ = (
 MARKER = re.compile(r"=== (lu|caché) (\S+)")
 
 
-def shown(cluster: Cluster, rows: Iterable[Expected], hidden: list[str]) -> Iterator[Haystack]:
+def _process_environments(
+    cluster: Cluster, rows: Iterable[Expected], hidden: list[str]
+) -> Iterator[Haystack]:
     """Yield the command lines and environments that the host and each container user can read.
 
     The files that no user of the container can read are appended to ``hidden``: the kernel protects
@@ -41,10 +43,10 @@ def _process_texts(cluster: Cluster, row: Expected) -> dict[str, str]:
     name = cluster.topology.container(row.name)
     found = {f"docker top {name}": engine.containers.processes(name)}
     for uid in sorted({uid for uid, _ in row.rights.processes}):
-        text = engine.execute(name, "sh", "-c", READ, user=str(uid))
+        text = engine.execute(name, "sh", "-c", READ_PROCESSES, user=str(uid))
         if "=== caché /proc/1/environ" in text:
             # The gid must match too, and docker/log/keep does not use the user's default group.
-            text += engine.execute(name, "sh", "-c", READ, user=f"{uid}:{uid}")
+            text += engine.execute(name, "sh", "-c", READ_PROCESSES, user=f"{uid}:{uid}")
         found[f"/proc de {name} (uid {uid})"] = text
     return found
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from citadelle.audit.reads import once
+from citadelle.audit.reads import cached
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
@@ -25,9 +25,9 @@ from citadelle.clients.confined import UNLISTED, Confined, Mount, Tmpfs, Volume,
 from citadelle.deploy import delivery, images, secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import certificates
-from citadelle.model.topology.credentials import LENT, held_by
+from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
 from citadelle.model.topology.machine import LocatedName
-from citadelle.model.topology.roles import Container, reader
+from citadelle.model.topology.roles import Container, files_uid
 from citadelle.pki.site import folder
 
 DIRECTORY_MODE = 0o500
@@ -64,7 +64,7 @@ class File:
 Delivered = dict[str, tuple[File, ...]]
 
 
-@once
+@cached
 def delivered(cluster: Cluster) -> Delivered:
     """Return the contents of each consumer's configuration volume, by container name."""
     names = [container.name for container in cluster.topology.consumers]
@@ -98,8 +98,8 @@ def _below(top: str, found: Iterable[tuple[str, File]]) -> Iterator[File]:
             yield File(rest, *(getattr(file, n) for n in File.__dataclass_fields__ if n != "path"))
 
 
-@once
-def in_data(cluster: Cluster) -> tuple[secret_scan.Hit, ...]:
+@cached
+def secrets_in_data(cluster: Cluster) -> tuple[secret_scan.Hit, ...]:
     """Return the secrets and keys found in the data of etcd and PostgreSQL.
 
     Raises:
@@ -137,7 +137,7 @@ def _reader(
         raise CitadelleError(f"Volumes absents : {', '.join(sorted(missing))}.")
     mounts: list[Mount] = [Tmpfs(f"/volumes/{WITNESS}")]
     mounts += [
-        Volume(v, f"/volumes/{v.removeprefix(start)}", read_only=True, bare=True) for v in volumes
+        Volume(v, f"/volumes/{v.removeprefix(start)}", read_only=True, nocopy=True) for v in volumes
     ]
     image, rights = LocatedName(images.name(cluster.topology, "pod"), machine), ["DAC_READ_SEARCH"]
     reader = Confined(
@@ -153,9 +153,11 @@ def _reader(
     return reader.command(program, *arguments, stdin=True)
 
 
-def misplaced(container: Container, files: Iterable[File], expected: set[str]) -> Iterator[str]:
+def metadata_faults(
+    container: Container, files: Iterable[File], expected: set[str]
+) -> Iterator[str]:
     """Yield each delivered file that has a wrong mode, owner or type, is unlisted or is missing."""
-    owner = reader(container.role)
+    owner = files_uid(container.role)
     paths = set()
     for file in files:
         where = f"{container.name}:{file.path or '.'}"
@@ -172,7 +174,7 @@ def misplaced(container: Container, files: Iterable[File], expected: set[str]) -
         yield f"{container.name}:{path} : {'en trop' if path in paths else 'manque'}"
 
 
-def altered(
+def content_faults(
     container: Container, files: Iterable[File], expected: Mapping[str, bytes]
 ) -> Iterator[str]:
     """Yield each delivered file that is missing, or differs from what would be delivered now."""
@@ -184,7 +186,7 @@ def altered(
             yield f"{container.name}:{path} : autre contenu que celui du dépôt et de .env"
 
 
-def misheld(
+def secret_faults(
     container: Container, files: Iterable[File], canaries: dict[bytes, str]
 ) -> Iterator[str]:
     """Yield each secret that a container's files hold but should not, or lack but should hold."""
@@ -195,7 +197,7 @@ def misheld(
         if hit.name not in allowed:
             yield f"{hit.name} en clair dans {container.name}:{hit.place}"
     # The secret of an external server is only delivered while .env has that server's address.
-    for name in sorted(allowed - LENT.keys() - {hit.name for hit in hits}):
+    for name in sorted(allowed - EXTERNAL_SECRETS.keys() - {hit.name for hit in hits}):
         yield f"{name} absent des fichiers de {container.name}, qui devraient l'avoir"
 
 
@@ -211,7 +213,7 @@ def keys_of(home: Home) -> dict[bytes, str]:
     return {public_key(path.read_bytes()): f"{path.parent.name}/{path.stem}" for path in paths}
 
 
-def owners(cluster: Cluster) -> dict[str, str]:
+def key_owners(cluster: Cluster) -> dict[str, str]:
     """Map each private key in service, as ``plane/name``, to the container that owns it."""
     found = {}
     for spec in certificates(cluster.topology):
@@ -222,7 +224,7 @@ def owners(cluster: Cluster) -> dict[str, str]:
     return found
 
 
-def strange_keys(found: Delivered, keys: dict[bytes, str], owners: dict[str, str]) -> Iterator[str]:
+def key_faults(found: Delivered, keys: dict[bytes, str], owners: dict[str, str]) -> Iterator[str]:
     """Yield each private key that is outside its owner's volume, or missing from it."""
     held = set()
     for name, files in sorted(found.items()):

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from citadelle.audit.controls import inside
-from citadelle.audit.controls.inside import Inside
-from citadelle.audit.controls.rights import expected
-from citadelle.audit.reads import once
+from citadelle.audit.controls.inside import ProcState
+from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.reads import cached
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.clients.engine import security
@@ -18,14 +18,14 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import TOOLS
 
 
-@once
+@cached
 def inspected(cluster: Cluster) -> dict[str, Confinement]:
     """Return the engine's description of each container, by its name in the topology."""
     names = owned(cluster, "container")
-    return named(cluster.topology, security.find(*names))
+    return by_name(cluster.topology, security.find(*names))
 
 
-def named(topology: Topology, found: list[Confinement]) -> dict[str, Confinement]:
+def by_name(topology: Topology, found: list[Confinement]) -> dict[str, Confinement]:
     """Index containers by name, and replace the container ID in their network mode by a name."""
     names = {item.container.id: topology.short(item.container.name) for item in found}
     modes = {f"container:{identifier}": f"container:{name}" for identifier, name in names.items()}
@@ -37,19 +37,21 @@ def named(topology: Topology, found: list[Confinement]) -> dict[str, Confinement
     }
 
 
-def operators(found: Confinement) -> bool:
+def is_operator_container(found: Confinement) -> bool:
     """Return whether this is an operator's tools container, or a restored side copy."""
     return found.container.service == TOOLS or "copy" in found.container.labels
 
 
-@once
-def kernel(cluster: Cluster) -> dict[str, Inside]:
+@cached
+def proc_states(cluster: Cluster) -> dict[str, ProcState]:
     """Return the processes, mounts and routes that /proc shows in each container."""
-    names = [row.name for row in expected(cluster.topology) if row.name in inspected(cluster)]
+    names = [
+        row.name for row in expected_containers(cluster.topology) if row.name in inspected(cluster)
+    ]
 
-    def read(name: str) -> Inside:
-        return inside.parse(
-            engine.execute(cluster.topology.container(name), "sh", "-c", inside.READ)
+    def read(name: str) -> ProcState:
+        return inside.parse_proc(
+            engine.execute(cluster.topology.container(name), "sh", "-c", inside.READ_PROC)
         )
 
     with ThreadPoolExecutor(len(names) or 1) as pool:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import everywhere, judged, once, sql, sql_command
+from citadelle.audit.reads import cached, conclude, on_each, sql, sql_command
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import BACKUP_ROLE
@@ -26,7 +26,7 @@ SHOWN_QUERY = "SELECT * FROM pg_hba_file_rules ORDER BY line_number"
 # This is the same test as in citadelle/apply/reload.py. `change` is when the file was written, so a
 # file that predates the server's start is older than the load time. It is in whole seconds: a
 # change within the second of the last reload goes unnoticed.
-UNREAD = """
+NOT_RELOADED = """
 SELECT 'pg_hba.conf changé le ' || date_trunc('second', file.change)
     || ', après sa dernière lecture : ces règles ne sont pas celles en vigueur'
 FROM pg_stat_file(current_setting('hba_file')) AS file
@@ -42,7 +42,7 @@ MANUAL = "Manuel PostgreSQL 17, 20.1"
 
 
 @dataclass(frozen=True)
-class Rule:
+class HbaRule:
     """One hba rule; ``error`` is empty when PostgreSQL could parse it."""
 
     number: str
@@ -65,17 +65,17 @@ class Rule:
         return (self.databases, self.users, self.address) == (("all",), ("all",), "all")
 
 
-@once
-def rules(cluster: Cluster, node: str) -> tuple[Rule, ...]:
+@cached
+def rules(cluster: Cluster, node: str) -> tuple[HbaRule, ...]:
     """Return a node's hba rules in the order in which PostgreSQL tries them."""
     return tuple(_rule(row) for row in sql(cluster, node, QUERY) if row)
 
 
-def _rule(row: str) -> Rule:
-    return Rule(*(tuple(one) if isinstance(one, list) else one for one in json.loads(row)))  # type: ignore[arg-type]  # as selected
+def _rule(row: str) -> HbaRule:
+    return HbaRule(*(tuple(one) if isinstance(one, list) else one for one in json.loads(row)))  # type: ignore[arg-type]  # as selected
 
 
-def admitted(found: tuple[Rule, ...], user: str, database: str) -> Iterator[Rule]:
+def admitted(found: tuple[HbaRule, ...], user: str, database: str) -> Iterator[HbaRule]:
     """Yield the TCP rules that may admit a role to a database, up to one that always rejects it."""
     for rule in found:
         if rule.kind not in TCP or not _may_match(rule, user, database):
@@ -86,7 +86,7 @@ def admitted(found: tuple[Rule, ...], user: str, database: str) -> Iterator[Rule
             return
 
 
-def _may_match(rule: Rule, user: str, database: str) -> bool:
+def _may_match(rule: HbaRule, user: str, database: str) -> bool:
     """Return whether a rule may apply to a role and a database.
 
     ``all`` does not match replication (manual, 20.1); a group or a pattern may match any name.
@@ -103,9 +103,11 @@ def _has_pattern(words: tuple[str, ...]) -> bool:
 
 
 def _conclude(cluster: Cluster, good: str, faults: list[str]) -> Finding:
-    unread = everywhere(cluster.pg, lambda node: (row for row in sql(cluster, node, UNREAD) if row))
+    unread = on_each(
+        cluster.pg, lambda node: (row for row in sql(cluster, node, NOT_RELOADED) if row)
+    )
     command = sql_command(cluster, cluster.pg[0], SHOWN_QUERY)
-    return judged([*unread, *faults], f"{', '.join(cluster.pg)} : {good}", command)
+    return conclude([*unread, *faults], f"{', '.join(cluster.pg)} : {good}", command)
 
 
 def _encrypted(cluster: Cluster) -> Finding:
@@ -114,7 +116,7 @@ def _encrypted(cluster: Cluster) -> Finding:
             if rule.kind not in ("hostssl", "local") and rule.method != "reject":
                 yield f"{rule} accepte sans TLS"
 
-    return _conclude(cluster, "aucune ligne n'accepte sans TLS", everywhere(cluster.pg, faults))
+    return _conclude(cluster, "aucune ligne n'accepte sans TLS", on_each(cluster.pg, faults))
 
 
 def _auth_methods(cluster: Cluster) -> Finding:
@@ -127,7 +129,7 @@ def _auth_methods(cluster: Cluster) -> Finding:
                 yield f"{rule} : preuve trop faible"
 
     good = f"SCRAM, certificat, {'annuaire (PG-07), ' if chosen else ''}peer (socket) ou refus"
-    return _conclude(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, on_each(cluster.pg, faults))
 
 
 def _databases(topology: Topology) -> tuple[str, ...]:
@@ -144,7 +146,7 @@ def _superuser(cluster: Cluster) -> Finding:
                     yield f"{rule} laisse entrer {user} ({database})"
 
     good = f"{user} n'entre que par la socket et 127.0.0.1"
-    return _conclude(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, on_each(cluster.pg, faults))
 
 
 def _internal_roles(cluster: Cluster) -> Finding:
@@ -159,7 +161,7 @@ def _internal_roles(cluster: Cluster) -> Finding:
                         yield f"{rule} : {user} d'ailleurs, ou sans certificat à son nom"
 
     good = f"{', '.join(sources)} : adresses du cluster, certificat à leur nom et SCRAM"
-    return _conclude(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, on_each(cluster.pg, faults))
 
 
 def _internal_addresses(topology: Topology) -> dict[str, set[str]]:
@@ -180,7 +182,7 @@ def _socket(cluster: Cluster) -> Finding:
                 yield f"{rule} ouvre la socket"
 
     return _conclude(
-        cluster, f"socket : {', '.join(sorted(allowed))} seuls", everywhere(cluster.pg, faults)
+        cluster, f"socket : {', '.join(sorted(allowed))} seuls", on_each(cluster.pg, faults)
     )
 
 
@@ -192,7 +194,7 @@ def _default_reject(cluster: Cluster) -> Finding:
             yield "la dernière ligne ne refuse pas tout"
 
     good = "aucune ligne en erreur, la dernière refuse tout"
-    return _conclude(cluster, good, everywhere(cluster.pg, faults))
+    return _conclude(cluster, good, on_each(cluster.pg, faults))
 
 
 CONTROLS = (

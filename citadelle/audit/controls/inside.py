@@ -10,7 +10,7 @@ from citadelle.model.network.dns_names import RESOLVER_UID
 
 # One command reads everything. A process that exits between the listing and the read is skipped;
 # `process_capabilities` checks that process 1 was read.
-READ = (
+READ_PROC = (
     'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; '
     "echo ===; cat /proc/self/mounts; echo ===; cat /proc/net/route"
 )
@@ -30,7 +30,7 @@ class Mount:
 
 
 @dataclass(frozen=True)
-class Inside:
+class ProcState:
     """What /proc shows in a container: its own processes' status, its mounts and its routes."""
 
     processes: tuple[dict[str, str], ...]
@@ -38,14 +38,14 @@ class Inside:
     default_routes: tuple[str, ...]
 
 
-KernelRule = Callable[[Expected, Inside], Iterator[str]]
+KernelRule = Callable[[Expected, ProcState], Iterator[str]]
 
 
-def parse(text: str) -> Inside:
+def parse_proc(text: str) -> ProcState:
     """Parse the output of the ``READ_PROC`` script."""
     statuses, mounts, routes = text.split("===\n")
     rows = (line.split() for line in mounts.splitlines())
-    return Inside(
+    return ProcState(
         _descendants_of_init(
             [_status_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]
         ),
@@ -67,7 +67,7 @@ def _descendants_of_init(statuses: list[dict[str, str]]) -> tuple[dict[str, str]
     return tuple(s for s in statuses if s["Pid"] in family)
 
 
-def accounts(expected: Expected, found: Inside) -> Iterator[str]:
+def process_accounts(expected: Expected, found: ProcState) -> Iterator[str]:
     """Yield a fault for processes with an unexpected uid, with several uids, or in group root."""
     for process in found.processes:
         if len(set(process["Uid"].split())) > 1:
@@ -80,7 +80,7 @@ def accounts(expected: Expected, found: Inside) -> Iterator[str]:
         yield f"comptes des processus : {sorted(seen)} au lieu de {sorted(wanted)}"
 
 
-def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
+def process_capabilities(expected: Expected, found: ProcState) -> Iterator[str]:
     """Yield each process that has, or could regain, capabilities other than the listed ones."""
     for process in found.processes:
         uid = int(process["Uid"].split()[0])
@@ -104,21 +104,21 @@ def capabilities(expected: Expected, found: Inside) -> Iterator[str]:
         yield "processus 1 non lu"
 
 
-def no_new_privileges(_: Expected, found: Inside) -> Iterator[str]:
+def no_new_privileges(_: Expected, found: ProcState) -> Iterator[str]:
     """Yield each process that could gain privileges through a setuid program."""
     for process in found.processes:
         if process["NoNewPrivs"] != "1":
             yield f"processus {process['Name']} : NoNewPrivs = {process['NoNewPrivs']}"
 
 
-def system_calls(_: Expected, found: Inside) -> Iterator[str]:
+def seccomp(_: Expected, found: ProcState) -> Iterator[str]:
     """Yield each process that has no seccomp filter."""
     for process in found.processes:
         if process["Seccomp"] != FILTERED:
             yield f"processus {process['Name']} : Seccomp = {process['Seccomp']}"
 
 
-def writable_places(expected: Expected, found: Inside) -> Iterator[str]:
+def writable_mounts(expected: Expected, found: ProcState) -> Iterator[str]:
     """Yield each writable mount that is neither a data volume nor a listed, restricted tmpfs."""
     data = {place for _, place, writable in expected.mounts if writable}
     for mount in found.mounts:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from citadelle.audit.control import Finding
 from citadelle.audit.controls import fleet
-from citadelle.audit.controls.rights import Expected, expected
-from citadelle.audit.reads import inside_command, judged, once
+from citadelle.audit.controls.rights import Expected, expected_containers
+from citadelle.audit.reads import cached, conclude, inside_command
 from citadelle.clients import engine, keeper, namespace
 from citadelle.clients.confined import owned
 from citadelle.clients.engine.networks import Network
@@ -65,14 +65,14 @@ def network_faults(topology: Topology, network: str, found: Network) -> Iterator
         yield f"{network} : la traduction d'adresse donne une sortie"
 
 
-def strangers(network: str, found: Network, known: Iterable[str]) -> Iterator[str]:
+def unknown_members(network: str, found: Network, known: Iterable[str]) -> Iterator[str]:
     """Yield each container that is attached to a network without belonging to the cluster."""
     for attached in found.members:
         if attached not in known:
             yield f"{network} : {attached} y est attaché"
 
 
-@once
+@cached
 def described(cluster: Cluster) -> list[tuple[str, Network]]:
     """Return the cluster's networks by short name, once for each machine that has them."""
     found = map(engine.networks.get, owned(cluster, "network"))
@@ -85,7 +85,7 @@ def inspected(cluster: Cluster) -> dict[str, Network]:
     return {network: found[network] for network in NETWORKS}
 
 
-def outside() -> Target | None:
+def outside_target() -> Target | None:
     """Return an address and port of the host's router or DNS resolver that accepts or refuses."""
     hosts = [host for host in dict.fromkeys((*_routers(), *_resolvers())) if not _is_local(host)]
     targets = [(host, port) for host in hosts for port in OUTSIDE_PORTS]
@@ -94,7 +94,7 @@ def outside() -> Target | None:
         return next((target for target, yes in zip(targets, answered, strict=True) if yes), None)
 
 
-def has_outside() -> bool:
+def has_default_route() -> bool:
     """Return whether this host has a default route."""
     return bool(list(_routers()))
 
@@ -130,7 +130,7 @@ def _answers(host: str, port: int) -> bool:
     return True
 
 
-def reached(cluster: Cluster, names: Iterable[str], target: Target) -> dict[str, str]:
+def probe_from(cluster: Cluster, names: Iterable[str], target: Target) -> dict[str, str]:
     """Try a TCP connection from inside each container, and return the probe's output."""
 
     def attempt(name: str) -> str:
@@ -169,32 +169,32 @@ def unfiltered(cluster: Cluster) -> Iterator[str]:
     """Yield the Podman machines that lack an nftables rule that isolates the bridges."""
     needed = {engine.where(one.name) for _, one in described(cluster) if one.needs_filter}
     for machine in sorted(needed, key=lambda one: one.name):
-        image = keeper.image(cluster.name, machine) or ""
+        image = keeper.pod_image(cluster.name, machine) or ""
         rules = namespace.helper(image, "host").run("nft", "--terse", "list", "ruleset", "inet")
         if not all(rule in rules for rule in BRIDGE_RULES):
             yield f"{machine.name} : ponts de Podman sans filtre (« invoke machines.prepare »)"
 
 
-def networks(cluster: Cluster) -> Finding:
+def check_networks(cluster: Cluster) -> Finding:
     """Check the networks' settings and the containers that are attached to them."""
     found = inspected(cluster)
-    known = {cluster.topology.container(row.name) for row in expected(cluster.topology)}
+    known = {cluster.topology.container(row.name) for row in expected_containers(cluster.topology)}
     known |= {
         cluster.topology.container(name)
         for name, i in fleet.inspected(cluster).items()
-        if fleet.operators(i)
+        if fleet.is_operator_container(i)
     }
 
     def faults() -> Iterator[str]:
         for network, item in described(cluster):
             yield from network_faults(cluster.topology, network, item)
-            yield from strangers(network, item, known)
+            yield from unknown_members(network, item, known)
         yield from unfiltered(cluster)
 
     good = f"internes : {', '.join(n for n, item in found.items() if item.internal)} ; "
     good += f"{PUBLISHED} sans traduction d'adresse ; aucun attaché inconnu"
     names = " ".join(item.name for item in found.values())
-    return judged(faults(), good, f"docker network inspect {names}")
+    return conclude(faults(), good, f"docker network inspect {names}")
 
 
 def filter_faults(cluster: Cluster) -> Iterator[str]:
@@ -203,17 +203,17 @@ def filter_faults(cluster: Cluster) -> Iterator[str]:
     The test connects to the host's own address on that network, which the filter must block.
     """
     target = (str(cluster.topology.gateway_address(OUTGOING)), REFUSED_PORT)
-    names = [row.name for row in expected(cluster.topology) if OUTGOING in row.networks]
-    for name, output in reached(cluster, names, target).items():
+    names = [row.name for row in expected_containers(cluster.topology) if OUTGOING in row.networks]
+    for name, output in probe_from(cluster, names, target).items():
         if got_out(output):
             yield f"{name} : {target[0]} répond ({output})"
 
 
-def way_out(cluster: Cluster) -> Finding:
+def check_egress(cluster: Cluster) -> Finding:
     """Check egress with test connections if an outside host answers, or else by the settings."""
     topology = cluster.topology
-    rows = [row for row in expected(topology) if row.networks - {OUTGOING}]
-    target = outside()
+    rows = [row for row in expected_containers(topology) if row.networks - {OUTGOING}]
+    target = outside_target()
     if topology.several:
         # The target is another machine's SSH port, which the operator uses. The load balancers are
         # skipped: they have no filter on several machines (docs/machines.md).
@@ -225,15 +225,15 @@ def way_out(cluster: Cluster) -> Finding:
             *unfiltered(cluster),
             *filter_faults(cluster),
         ]
-        why = "muette" if has_outside() else "inexistante (aucune route par défaut)"
+        why = "muette" if has_default_route() else "inexistante (aucune route par défaut)"
         good = f"aucun essai : la sortie de la machine est {why} ; réseaux fermés selon le moteur"
         names = [item.name for item in inspected(cluster).values()]
-        return judged(faults, good, f"docker network inspect {' '.join(names)}")
+        return conclude(faults, good, f"docker network inspect {' '.join(names)}")
     where = f"{target[0]}:{target[1]}"
-    output = reached(cluster, (row.name for row in rows), target)
+    output = probe_from(cluster, (row.name for row in rows), target)
     good = f"{where} répond à la machine, et à aucun des {len(output)} espaces réseau du cluster"
     faults = [f"{n} : {where} répond ({s})" for n, s in output.items() if got_out(s)]
-    return judged(
+    return conclude(
         [*faults, *filter_faults(cluster)],
         good,
         inside_command(cluster, rows[0].name, *_probe(target)),

@@ -17,14 +17,14 @@ from citadelle.audit.controls import encryption, versions
 from citadelle.audit.controls.patroni import curl
 from citadelle.audit.controls.poolers import WRONG_PASSWORD, login_command, refused, wrong_password
 from citadelle.audit.reads import (
-    answer,
-    everywhere,
+    conclude,
     inside,
     inside_command,
-    judged,
     leader,
+    on_each,
     parameters,
     parameters_command,
+    patroni_get,
 )
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
@@ -47,10 +47,10 @@ def _collector(cluster: Cluster) -> Finding:
 
     command = inside_command(cluster, cluster.pg[0], *argv)
     if not cluster.topology.settings.syslog_address:
-        return judged(
+        return conclude(
             ["SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"], "", command
         )
-    return judged(everywhere(cluster.pg, faults), "journaux reçus par le collecteur", command)
+    return conclude(on_each(cluster.pg, faults), "journaux reçus par le collecteur", command)
 
 
 def _watchdog(cluster: Cluster) -> Finding:
@@ -59,22 +59,22 @@ def _watchdog(cluster: Cluster) -> Finding:
             yield "pas de /dev/watchdog"
 
     command = inside_command(cluster, cluster.pg[0], "ls", "/dev")
-    return judged(everywhere(cluster.pg, faults), "chien de garde présent", command)
+    return conclude(on_each(cluster.pg, faults), "chien de garde présent", command)
 
 
 def _synchronous_strict(cluster: Cluster) -> Finding:
     node = leader(cluster)
-    strict = answer(cluster, node, "/config").get("synchronous_mode_strict")
+    strict = patroni_get(cluster, node, "/config").get("synchronous_mode_strict")
     faults = [] if strict else ["sans réplica sain, le primaire acquitte seul"]
-    return judged(faults, "synchronous_mode_strict actif", curl(cluster, node, "/config"))
+    return conclude(faults, "synchronous_mode_strict actif", curl(cluster, node, "/config"))
 
 
 def _etcd_version(cluster: Cluster) -> Finding:
     wanted = ".".join(map(str, ETCD_FIXED))
-    found = versions.said(cluster, "etcd")
+    found = versions.reported(cluster, "etcd")
     faults = [f"{n} : {t} (attendu : {wanted})" for n, t in found.items() if _is_vulnerable(t)]
     command = inside_command(cluster, cluster.etcd[0], "dpkg-query", "--show", "etcd-server")
-    return judged(faults, f"etcd, au moins {wanted}", command)
+    return conclude(faults, f"etcd, au moins {wanted}", command)
 
 
 def _is_vulnerable(text: str) -> bool:
@@ -88,8 +88,8 @@ def _tokens(cluster: Cluster) -> Finding:
             yield f"jetons « {words[-1]} » : opaques, en mémoire, non signés"
 
     argv = ("grep", "^auth-token:", "/etc/citadelle/etcd.yml")
-    return judged(
-        everywhere(cluster.etcd, faults),
+    return conclude(
+        on_each(cluster.etcd, faults),
         "jetons signés",
         inside_command(cluster, cluster.etcd[0], *argv),
     )
@@ -101,7 +101,7 @@ def _majority(cluster: Cluster) -> Finding:
     faults = [
         f"{dc} porte {n} membres sur {len(cluster.etcd)}" for dc, n in count.items() if n > half
     ]
-    return judged(faults, "aucun centre ne porte la majorité", "invoke status")
+    return conclude(faults, "aucun centre ne porte la majorité", "invoke status")
 
 
 def _revocation(cluster: Cluster) -> Finding:
@@ -111,7 +111,7 @@ def _revocation(cluster: Cluster) -> Finding:
             yield "ssl_crl_file et ssl_crl_dir vides : aucune liste de révocation"
 
     command = parameters_command(cluster, ("ssl_crl_file", "ssl_crl_dir"))
-    return judged(everywhere(cluster.pg, faults), "listes de révocation lues", command)
+    return conclude(on_each(cluster.pg, faults), "listes de révocation lues", command)
 
 
 def _passphrases(cluster: Cluster) -> Finding:
@@ -122,7 +122,7 @@ def _passphrases(cluster: Cluster) -> Finding:
     ]
     faults = [f"clés d'autorité sans phrase de passe : {', '.join(bare)}"] if bare else []
     folder = cluster.home.pki.relative_to(cluster.home.path)
-    return judged(faults, "clés d'autorité chiffrées", f"head -1 {folder}/server/ca.key")
+    return conclude(faults, "clés d'autorité chiffrées", f"head -1 {folder}/server/ca.key")
 
 
 def _is_unencrypted(key: bytes) -> bool:
@@ -150,7 +150,7 @@ def _user_enumeration(cluster: Cluster) -> Finding:
             yield f"nom inconnu : « {unknown} » ; mot de passe faux : « {wrong} »"
 
     command = login_command(cluster, "user=inconnu sslmode=require")
-    return judged(everywhere(cluster.pgbouncer, faults), "deux refus au même texte", command)
+    return conclude(on_each(cluster.pgbouncer, faults), "deux refus au même texte", command)
 
 
 def _channel_binding(cluster: Cluster) -> Finding:
@@ -160,13 +160,13 @@ def _channel_binding(cluster: Cluster) -> Finding:
             yield reason
 
     command = login_command(cluster, "sslmode=require channel_binding=require")
-    return judged(
-        everywhere(cluster.pgbouncer, faults), "channel_binding offert aux clients", command
+    return conclude(
+        on_each(cluster.pgbouncer, faults), "channel_binding offert aux clients", command
     )
 
 
 CONTROLS = (
-    Control("LI-04", "Données chiffrées au repos", (), encryption.at_rest),
+    Control("LI-04", "Données chiffrées au repos", (), encryption._encryption_at_rest),
     Control("LI-05", "Chien de garde", ("Manuel Patroni, Watchdog support",), _watchdog),
     Control("LI-07", "etcd sans faille connue", (), _etcd_version),
     Control("LI-08", "Jetons d'etcd signés", (), _tokens),

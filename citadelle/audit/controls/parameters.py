@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Mapping
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import versions
 from citadelle.audit.reads import (
-    everywhere,
+    conclude,
     inside,
     inside_command,
-    judged,
+    on_each,
     parameters,
     parameters_command,
     sql,
@@ -28,7 +28,7 @@ KEYS = "/etc/citadelle/tls"
 # This is PostgreSQL's default, and the minimum that RFC 7677 recommends.
 SCRAM_ITERATIONS = 4096
 
-TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3", "ssl_ciphers": client_tls.CIPHERS}
+TLS = {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3", "ssl_ciphers": client_tls.TLS12_CIPHERS}
 FILES = {
     "ssl_cert_file": f"{KEYS}/pg-server.crt",
     "ssl_key_file": f"{KEYS}/pg-server.key",
@@ -50,7 +50,7 @@ COMMANDS = {
 }
 CONNECTIONS = {"log_connections": "on", "log_disconnections": "on"}
 # The log has one JSON object per line, with the user, the client, the time and the source file.
-LINES = {
+LOG_FORMAT = {
     "logging_collector": "on",
     "log_destination": "jsonlog",
     "log_directory": "/var/log/citadelle",
@@ -66,7 +66,7 @@ QUIET = {
     "log_timezone": "UTC",
 }
 # These settings write statements or their parameters to the log; these values turn that off.
-TEXTS = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
+STATEMENT_LOGGING = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
 DURABILITY = {
     "fsync": "on",
     "full_page_writes": "on",
@@ -76,7 +76,7 @@ DURABILITY = {
     "ignore_checksum_failure": "off",
 }
 # This finds statements whose text may hold a secret. Each node has its own statistics.
-REMEMBERED = """
+SENSITIVE_STATEMENTS = """
 SELECT DISTINCT upper(substring(query, '(?i)(?:create|alter)\\s+(?:role|user|subscription)'))
 FROM public.pg_stat_statements
 WHERE query ~* '^\\s*(create|alter)\\s+(role|user|subscription)';
@@ -94,7 +94,7 @@ def _expect(wanted: Mapping[str, str]) -> Check:
                     yield f"{name} = « {found} » (attendu : « {value} »)"
 
         good = ", ".join(f"{name} = « {value} »" for name, value in wanted.items())
-        return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, wanted))
+        return conclude(on_each(cluster.pg, faults), good, parameters_command(cluster, wanted))
 
     return check
 
@@ -113,8 +113,12 @@ def _commands(cluster: Cluster) -> Finding:
 def _statement_logging(cluster: Cluster) -> Finding:
     """Check that statements are logged only if PG_SETTINGS asks, and report that choice."""
     chosen = dict(cluster.settings.pg_settings)
-    found = _expect(QUIET | {n: v for n, v in TEXTS.items() if n not in chosen})(cluster)
-    if enabled := [f"{n} = {chosen[n]}" for n, v in TEXTS.items() if chosen.get(n, v) != v]:
+    found = _expect(QUIET | {n: v for n, v in STATEMENT_LOGGING.items() if n not in chosen})(
+        cluster
+    )
+    if enabled := [
+        f"{n} = {chosen[n]}" for n, v in STATEMENT_LOGGING.items() if chosen.get(n, v) != v
+    ]:
         choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(enabled)}"
         return dataclasses.replace(found, seen=f"{choice}\n{found.seen}")
     return found
@@ -135,8 +139,8 @@ def _key_files(cluster: Cluster) -> Finding:
             yield "clés dans le répertoire des données"
 
     good = "toutes les clés : mode 400, compte postgres, hors du répertoire des données"
-    return judged(
-        everywhere(cluster.pg, faults), good, inside_command(cluster, cluster.pg[0], *argv)
+    return conclude(
+        on_each(cluster.pg, faults), good, inside_command(cluster, cluster.pg[0], *argv)
     )
 
 
@@ -150,7 +154,7 @@ def _scram(cluster: Cluster) -> Finding:
 
     names = ("password_encryption", "scram_iterations")
     good = f"scram-sha-256, au moins {SCRAM_ITERATIONS} tours"
-    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+    return conclude(on_each(cluster.pg, faults), good, parameters_command(cluster, names))
 
 
 def _listening(cluster: Cluster) -> Finding:
@@ -164,7 +168,7 @@ def _listening(cluster: Cluster) -> Finding:
 
     names = ("listen_addresses", "unix_socket_permissions")
     good = "boucle locale et adresse du pod ; socket en mode 0700"
-    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+    return conclude(on_each(cluster.pg, faults), good, parameters_command(cluster, names))
 
 
 def _no_alter_system(cluster: Cluster) -> Finding:
@@ -179,7 +183,7 @@ def _no_alter_system(cluster: Cluster) -> Finding:
         yield from sql(cluster, node, query)
 
     good = "ALTER SYSTEM refusé, postgresql.auto.conf sans effet, aucune ligne en erreur"
-    return judged(everywhere(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
+    return conclude(on_each(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
 
 
 def _timeouts(cluster: Cluster) -> Finding:
@@ -194,17 +198,17 @@ def _timeouts(cluster: Cluster) -> Finding:
             yield "wal_receiver_timeout désactivé"
 
     good = "une connexion sans preuve est coupée en 10 s, un flux de réplication muet aussi"
-    return judged(everywhere(cluster.pg, faults), good, parameters_command(cluster, names))
+    return conclude(on_each(cluster.pg, faults), good, parameters_command(cluster, names))
 
 
 def _version(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
-        if reason := upgrade_state.flawed(versions.said(cluster, "PostgreSQL")[node]):
+        if reason := upgrade_state.flawed(versions.reported(cluster, "PostgreSQL")[node]):
             yield reason
 
-    good = f"PostgreSQL {versions.said(cluster, 'PostgreSQL')[cluster.pg[0]]}"
-    return judged(
-        everywhere(cluster.pg, faults),
+    good = f"PostgreSQL {versions.reported(cluster, 'PostgreSQL')[cluster.pg[0]]}"
+    return conclude(
+        on_each(cluster.pg, faults),
         good,
         sql_command(cluster, cluster.pg[0], "SELECT version()"),
     )
@@ -216,12 +220,12 @@ def _statements(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         if parameters(cluster, node).get(name) != "off":
             yield f"{name} n'est pas « off »"
-        for statement in sql(cluster, node, REMEMBERED):
+        for statement in sql(cluster, node, SENSITIVE_STATEMENTS):
             yield f"texte d'un {statement} (SELECT pg_stat_statements_reset() l'oublie)"
 
     good = "la supervision n'y lit ni mot de passe ni empreinte"
-    command = sql_command(cluster, cluster.pg[0], " ".join(REMEMBERED.split()))
-    return judged(everywhere(cluster.pg, faults), good, command)
+    command = sql_command(cluster, cluster.pg[0], " ".join(SENSITIVE_STATEMENTS.split()))
+    return conclude(on_each(cluster.pg, faults), good, command)
 
 
 def _data_directory(cluster: Cluster) -> Finding:
@@ -235,7 +239,7 @@ def _data_directory(cluster: Cluster) -> Finding:
             yield f"{path} : mode et compte {found} (attendu : 750 {UID[Role.PG]})"
 
     command = inside_command(cluster, cluster.pg[0], *argv)
-    return judged(everywhere(cluster.pg, faults), f"{path} : mode 750, compte postgres", command)
+    return conclude(on_each(cluster.pg, faults), f"{path} : mode 750, compte postgres", command)
 
 
 CONTROLS = (
@@ -255,7 +259,10 @@ CONTROLS = (
         _expect(CONNECTIONS),
     ),
     Control(
-        "PG-18", "Le journal dit qui, d'où, quand", (CIS + "3.1.3", CIS + "3.1.24"), _expect(LINES)
+        "PG-18",
+        "Le journal dit qui, d'où, quand",
+        (CIS + "3.1.3", CIS + "3.1.24"),
+        _expect(LOG_FORMAT),
     ),
     Control(
         "PG-20",

@@ -10,7 +10,7 @@ import yaml
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import dcs, versions
-from citadelle.audit.reads import everywhere, inside_command, judged
+from citadelle.audit.reads import conclude, inside_command, on_each
 from citadelle.clients import engine, https
 from citadelle.clients.etcd import prefix
 from citadelle.clients.patroni import Patroni
@@ -70,11 +70,11 @@ def curl(cluster: Cluster, node: str, path: str, *options: str, shown: str = "op
 
 
 def _version(cluster: Cluster) -> Finding:
-    found = versions.said(cluster, "Patroni")
+    found = versions.reported(cluster, "Patroni")
     faults = [f"{node} : {text}" for node, text in found.items() if versions.numbers(text) < FIXED]
     wanted = ".".join(map(str, FIXED))
     good = f"Patroni {', '.join(sorted(set(found.values())))} (au moins {wanted})"
-    return judged(faults, good, curl(cluster, cluster.pg[0], "/patroni"))
+    return conclude(faults, good, curl(cluster, cluster.pg[0], "/patroni"))
 
 
 def _requires_certificate(cluster: Cluster) -> Finding:
@@ -88,7 +88,7 @@ def _requires_certificate(cluster: Cluster) -> Finding:
     good = "alerte TLS certificate_required, même derrière la passerelle"
     url = f"https://127.0.0.1:{cluster.settings.patroni_rest_port}/"
     command = inside_command(cluster, cluster.pg[0], "curl", "--insecure", url)
-    return judged(everywhere(cluster.pg, faults), good, command)
+    return conclude(on_each(cluster.pg, faults), good, command)
 
 
 def _change_needs_password(cluster: Cluster) -> Finding:
@@ -102,7 +102,7 @@ def _change_needs_password(cluster: Cluster) -> Finding:
 
     good = "PATCH /config avec le certificat de l'exploitant, sans mot de passe : 401"
     command = curl(cluster, cluster.pg[0], "/config", "--request PATCH --data '{}'")
-    return judged(everywhere(cluster.pg, faults), good, command)
+    return conclude(on_each(cluster.pg, faults), good, command)
 
 
 def _balancers_read_health_only(cluster: Cluster) -> Finding:
@@ -116,8 +116,8 @@ def _balancers_read_health_only(cluster: Cluster) -> Finding:
             yield f"GET /config par un HAProxy : {code}"
 
     good = "GET /config avec le certificat d'un HAProxy : 403"
-    return judged(
-        everywhere(cluster.pg, faults),
+    return conclude(
+        on_each(cluster.pg, faults),
         good,
         curl(cluster, cluster.pg[0], "/config", shown=cluster.haproxy[0]),
     )
@@ -134,7 +134,7 @@ def _shared_configuration(cluster: Cluster) -> Finding:
     ]
     good = f"{len(found)} réglages, ceux du dépôt : ni commande, ni pg_hba, ni standby_cluster"
     key = f"{prefix(cluster.topology)}config"
-    return judged(faults, good, f'invoke etcdctl --arguments "get {key}"')
+    return conclude(faults, good, f'invoke etcdctl --arguments "get {key}"')
 
 
 def _ignores_hostile_keys(cluster: Cluster) -> Finding:
@@ -144,7 +144,7 @@ def _ignores_hostile_keys(cluster: Cluster) -> Finding:
             yield f"retient d'etcd : {output}"
 
     good = "ni commande ni adresse retenue d'une configuration et d'un membre hostiles"
-    return judged(everywhere(cluster.pg, faults), good, "nox -s patroni -- -k hostile")
+    return conclude(on_each(cluster.pg, faults), good, "nox -s patroni -- -k hostile")
 
 
 def _flattened(value: Mapping[str, Any], above: str = "") -> Iterator[tuple[str, object]]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import hba
-from citadelle.audit.reads import everywhere, inside, judged, sql_command
+from citadelle.audit.reads import conclude, inside, on_each, sql_command
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import directory
 
@@ -17,7 +17,7 @@ LDAP_TLS_LINES = (f"TLS_CACERT /etc/citadelle/{directory.AUTHORITY}", "TLS_REQCE
 def _ldap(cluster: Cluster) -> Finding:
     s = cluster.settings
     people = s.catalog.ldap_accounts
-    wanted = {f"{key}={value}" for key, value in directory.options(s).items()}
+    wanted = {f"{key}={value}" for key, value in directory.hba_options(s).items()}
 
     def faults(node: str) -> Iterator[str]:
         found = [rule for rule in hba.rules(cluster, node) if rule.method == "ldap"]
@@ -36,25 +36,25 @@ def _ldap(cluster: Cluster) -> Finding:
     good = "aucun rôle ne dépend d'un annuaire"
     if people:
         good = (
-            f"choix de .env : {directory.name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
+            f"choix de .env : {directory.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
             f"{s.ldap_ca}, juge le mot de passe de {', '.join(people)} ; PostgreSQL le reçoit "
             "dans TLS, sans SCRAM"
         )
     query = "SELECT line_number, user_name, options FROM pg_hba_file_rules WHERE auth_method='ldap'"
-    return judged(everywhere(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
+    return conclude(on_each(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
 
 
 def _role_limits(cluster: Cluster) -> Finding:
     faults = (why for _, why in cluster.settings.declared.unlimited())
-    return judged(faults, "aucune valeur vide", "cat databases.yml")
+    return conclude(faults, "aucune valeur vide", "cat databases.yml")
 
 
-DIRECTORY = Control(
+LDAP_CONTROL = Control(
     "PG-07",
     "L'annuaire ne juge que les rôles déclarés, en TLS vérifié",
     ("Manuel PostgreSQL 17, 20.10",),
     _ldap,
 )
-LIMITS = Control(
+ROLE_LIMITS_CONTROL = Control(
     "PG-08", "Aucune limite d'un rôle n'est levée par une valeur vide", (), _role_limits
 )

@@ -9,7 +9,7 @@ import psycopg
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import versions
-from citadelle.audit.reads import everywhere, inside, inside_command, judged, once
+from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
@@ -40,7 +40,7 @@ LOOKUP = {
     "auth_query": "SELECT usename, passwd FROM citadelle.pgbouncer_lookup($1)",
 }
 # With any other reset query, a `SET`, a lock or a temporary table would reach the next client.
-FORGETS = {"server_reset_query": "DISCARD ALL"}
+RESET_QUERY = {"server_reset_query": "DISCARD ALL"}
 # That query only serves session pools. Transaction pools ask PostgreSQL to reset the session, and
 # PgBouncer ignores it if PostgreSQL refuses.
 DATABASES = "/etc/citadelle/databases.ini"
@@ -49,7 +49,7 @@ ASKS_RESET = "SET citadelle.transaction_pool = on"
 RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
 # The login is retried, because the audit itself may overload a small machine.
 LOGINS = 6
-TRACES = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
+LOGGING = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
 
 
 def _console(cluster: Cluster) -> tuple[str, ...]:
@@ -60,7 +60,7 @@ def _console(cluster: Cluster) -> tuple[str, ...]:
     return ("psql", *place, *options, "--command=SHOW CONFIG", "pgbouncer")
 
 
-@once
+@cached
 def configuration(cluster: Cluster, node: str) -> Mapping[str, str]:
     """Return the effective settings of a running pooler."""
     rows = inside(cluster, node, *_console(cluster)).splitlines()
@@ -75,16 +75,16 @@ def _expect(expected: Mapping[str, str]) -> Check:
     """Return a check that every pooler runs with these values."""
 
     def check(cluster: Cluster) -> Finding:
-        faults = everywhere(cluster.pgbouncer, lambda node: _differences(cluster, node, expected))
-        return judged(faults, _formatted(expected), _command(cluster))
+        faults = on_each(cluster.pgbouncer, lambda node: _differences(cluster, node, expected))
+        return conclude(faults, _formatted(expected), _command(cluster))
 
     return check
 
 
 def _clients(cluster: Cluster) -> Finding:
     s = cluster.settings
-    suites = {"client_tls_ciphers": client_tls.CIPHERS} if client_tls.is_lowered(s) else {}
-    protocols = {"client_tls_protocols": client_tls.pooler_protocols(s)}
+    suites = {"client_tls_ciphers": client_tls.TLS12_CIPHERS} if client_tls.allows_tls12(s) else {}
+    protocols = {"client_tls_protocols": client_tls.pooler_tls_protocols(s)}
     return _expect(CLIENTS | protocols | suites)(cluster)
 
 
@@ -109,7 +109,7 @@ def _authentication(cluster: Cluster) -> Finding:
             yield f"mot de passe faux : {reply or 'entré'}"
 
     good = f"{_formatted(expected)} ; mot de passe faux : « {WRONG_PASSWORD} »"
-    return judged(everywhere(cluster.pgbouncer, faults), good, _command(cluster))
+    return conclude(on_each(cluster.pgbouncer, faults), good, _command(cluster))
 
 
 def _accounts(cluster: Cluster) -> Mapping[str, str]:
@@ -160,7 +160,7 @@ def _superuser(cluster: Cluster) -> Finding:
 
     good = f"{s.postgres_user} avec son bon mot de passe : refusé"
     command = login_command(cluster, f"user={s.postgres_user} sslmode=require")
-    return judged(everywhere(cluster.pgbouncer, faults), good, command)
+    return conclude(on_each(cluster.pgbouncer, faults), good, command)
 
 
 def _rejects_cleartext(cluster: Cluster) -> Finding:
@@ -170,7 +170,7 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
             yield f"sans TLS : {reply or 'entré'}"
 
     command = login_command(cluster, "sslmode=disable")
-    return judged(everywhere(cluster.pgbouncer, faults), "sans TLS : « SSL required »", command)
+    return conclude(on_each(cluster.pgbouncer, faults), "sans TLS : « SSL required »", command)
 
 
 def databases(cluster: Cluster, node: str) -> list[str]:
@@ -196,7 +196,7 @@ def resets(cluster: Cluster, node: str) -> str:
 
 def _resets_sessions(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
-        yield from _differences(cluster, node, FORGETS)
+        yield from _differences(cluster, node, RESET_QUERY)
         for line in databases(cluster, node):
             exempt = {"pool_mode=session", "dbname=postgres"} & {*line.split()}
             if not exempt and ASKS_RESET not in line:
@@ -204,18 +204,18 @@ def _resets_sessions(cluster: Cluster) -> Finding:
         if (reply := resets(cluster, node)) != "on":
             yield f"citadelle.transaction_pool = « {reply} » (attendu : « on »)"
 
-    good = f"{_formatted(FORGETS)} ; en mode transaction, citadelle.transaction_pool = « on »"
+    good = f"{_formatted(RESET_QUERY)} ; en mode transaction, citadelle.transaction_pool = « on »"
     login = login_command(cluster, f"user={cluster.settings.app_user} sslmode=require")
-    return judged(everywhere(cluster.pgbouncer, faults), good, f'{login} -c "{RESETS}"')
+    return conclude(on_each(cluster.pgbouncer, faults), good, f'{login} -c "{RESETS}"')
 
 
 def _version(cluster: Cluster) -> Finding:
     """Check the version: the package index is undated, so nothing else reveals a rollback."""
-    found = versions.said(cluster, "PgBouncer")
+    found = versions.reported(cluster, "PgBouncer")
     least = versions.numbers(PGBOUNCER_MINIMUM)
     faults = [f"{node} : {text}" for node, text in found.items() if versions.numbers(text) < least]
     command = inside_command(cluster, cluster.pgbouncer[0], "dpkg-query", "--show", "pgbouncer")
-    return judged(faults, f"au moins {PGBOUNCER_MINIMUM}", command)
+    return conclude(faults, f"au moins {PGBOUNCER_MINIMUM}", command)
 
 
 CONTROLS = (
@@ -225,7 +225,7 @@ CONTROLS = (
     Control("PB-04", "Le superutilisateur n'entre pas", (), _superuser),
     Control("PB-05", "Rien en clair", (), _rejects_cleartext),
     Control("PB-06", "La recherche des empreintes ne se détourne pas", (), _expect(LOOKUP)),
-    Control("PB-07", "Connexions et erreurs tracées", (), _expect(TRACES)),
+    Control("PB-07", "Connexions et erreurs tracées", (), _expect(LOGGING)),
     Control("PB-08", "Version corrigée de PgBouncer", (), _version),
     Control("PB-09", "Rien ne reste d'un client au suivant", (), _resets_sessions),
 )

@@ -9,12 +9,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
-from citadelle.audit.reads import inside, once
+from citadelle.audit.reads import cached, inside
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Place, Protocol
+from citadelle.model.network.listeners import (
+    LISTENERS,
+    ClientAuth,
+    ListenAddress,
+    Listener,
+    Protocol,
+)
 from citadelle.model.topology import Topology
 from citadelle.pki import trust_file
 
@@ -30,35 +36,37 @@ ENGINE_RESOLVER = "127.0.0.11"  # Docker's own, in every network namespace
 OPERATOR = "operator"
 
 # A client certificate is identified by its plane and its name.
-Shown = tuple[str, str]
+ClientCert = tuple[str, str]
 
 
 @dataclass(frozen=True)
-class Entrance:
+class TlsEndpoint:
     """One address of one listener."""
 
     listener: Listener
-    place: Place
+    place: ListenAddress
 
     def __str__(self) -> str:
         place = self.place
         return f"{place.node}, port « {self.listener.name} » ({place.host}:{place.port})"
 
 
-def entrances(topology: Topology) -> tuple[Entrance, ...]:
+def endpoints(topology: Topology) -> tuple[TlsEndpoint, ...]:
     """Return every endpoint of the listeners that the operator's machine may reach."""
     found = (listener for listener in LISTENERS if listener.sources is None)
     return tuple(
-        Entrance(listener, place) for listener in found for place in listener.places(topology)
+        TlsEndpoint(listener, place)
+        for listener in found
+        for place in listener.listen_addresses(topology)
     )
 
 
-def mutual(topology: Topology) -> tuple[Entrance, ...]:
+def mutual(topology: Topology) -> tuple[TlsEndpoint, ...]:
     """Return the endpoints that require a client certificate."""
-    return tuple(e for e in entrances(topology) if e.listener.demand is Demand.REQUIRED)
+    return tuple(e for e in endpoints(topology) if e.listener.client_auth is ClientAuth.REQUIRED)
 
 
-def own(topology: Topology, listener: Listener) -> Shown | None:
+def client_cert(topology: Topology, listener: Listener) -> ClientCert | None:
     """Return a client certificate that a listener accepts, preferably the operator's, or None."""
     served = listener.served(topology)
     if listener.client_plane is None or not served:
@@ -66,7 +74,7 @@ def own(topology: Topology, listener: Listener) -> Shown | None:
     return listener.client_plane, OPERATOR if OPERATOR in served else served[0]
 
 
-def context(cluster: Cluster, listener: Listener, shown: Shown | None) -> ssl.SSLContext:
+def context(cluster: Cluster, listener: Listener, shown: ClientCert | None) -> ssl.SSLContext:
     """Return a TLS 1.3 context that trusts a listener's CA and presents the given certificate."""
     tls = https.context(cluster.home, listener.server_plane, None)
     if shown:
@@ -76,7 +84,7 @@ def context(cluster: Cluster, listener: Listener, shown: Shown | None) -> ssl.SS
 
 
 @contextlib.contextmanager
-def session(endpoint: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
+def session(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
     """Open a TLS connection, after an SSLRequest if the listener speaks PostgreSQL's protocol.
 
     Raises:
@@ -92,7 +100,7 @@ def session(endpoint: Entrance, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocket]:
             yield found
 
 
-def refusal(endpoint: Entrance, tls: ssl.SSLContext) -> str:
+def refusal(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     """Return the TLS alert with which an endpoint refuses, or an empty string if it accepts.
 
     The server checks a client certificate after the client has finished its handshake (RFC 8446,
@@ -126,7 +134,9 @@ def startup(user: str, database: str) -> bytes:
     return struct.pack("!II", 8 + len(words), PROTOCOL) + words
 
 
-def tls_command(cluster: Cluster, endpoint: Entrance, option: str, shown: Shown | None) -> str:
+def tls_command(
+    cluster: Cluster, endpoint: TlsEndpoint, option: str, shown: ClientCert | None
+) -> str:
     """Return the openssl command with which an auditor repeats a handshake."""
     listener, place = endpoint.listener, endpoint.place
     pki = cluster.home.pki.relative_to(cluster.home.path)
@@ -141,17 +151,17 @@ def tls_command(cluster: Cluster, endpoint: Entrance, option: str, shown: Shown 
     return " ".join(words)
 
 
-@once
-def listeners(cluster: Cluster, name: str) -> frozenset[tuple[str, int]]:
+@cached
+def listening_ports(cluster: Cluster, name: str) -> frozenset[tuple[str, int]]:
     """Return the listening TCP addresses and ports in a container's network namespace."""
     # A kernel without IPv6 has no second table; one that is there and cannot be read is an error.
     tables = "cat /proc/net/tcp; if [ -e /proc/net/tcp6 ]; then cat /proc/net/tcp6; fi"
     rows = [row.split() for row in inside(cluster, name, "sh", "-e", "-c", tables).splitlines()]
-    found = {place(row[1]) for row in rows if row[3] == TCP_LISTEN}
+    found = {parse_address(row[1]) for row in rows if row[3] == TCP_LISTEN}
     return frozenset(where for where in found if where[0] != ENGINE_RESOLVER)
 
 
-def place(text: str) -> tuple[str, int]:
+def parse_address(text: str) -> tuple[str, int]:
     """Decode a hexadecimal address and port of /proc/net/tcp."""
     address, _, port = text.partition(":")
     if len(address) != 8:  # noqa: PLR2004  # hexadecimal digits of an IPv4 address

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import everywhere, judged, leader, sql, sql_command
+from citadelle.audit.reads import conclude, leader, on_each, sql, sql_command
 from citadelle.model.cluster import Cluster
 
 SYNCHRONOUS = """
@@ -28,7 +28,7 @@ def _synchronous(cluster: Cluster) -> Finding:
     found = [row for row in sql(cluster, node, SYNCHRONOUS) if row]
     faults = [] if found else [f"{node} : aucun réplica synchrone"]
     good = f"{node} attend l'accord de {', '.join(found)} à chaque validation"
-    return judged(faults, good, sql_command(cluster, node, " ".join(SYNCHRONOUS.split())))
+    return conclude(faults, good, sql_command(cluster, node, " ".join(SYNCHRONOUS.split())))
 
 
 def _receivers(cluster: Cluster) -> Finding:
@@ -52,7 +52,7 @@ def _receivers(cluster: Cluster) -> Finding:
                     yield f"{name} = {words.get(name, 'absent')} (attendu : {value})"
 
     good = f"{', '.join(replicas)} : sslmode=verify-full, certificat du rôle {s.replicator_user}"
-    return judged(everywhere(replicas, faults), good, sql_command(cluster, replicas[0], RECEIVER))
+    return conclude(on_each(replicas, faults), good, sql_command(cluster, replicas[0], RECEIVER))
 
 
 def _parse_conninfo(conninfo: str) -> dict[str, str]:
@@ -71,7 +71,7 @@ def _senders(cluster: Cluster) -> Finding:
     ]
     faults += [] if rows else [f"{node} : aucun réplica branché"]
     good = f"{', '.join(row[0] for row in rows)} : TLSv1.3, certificat {subject}"
-    return judged(faults, good, sql_command(cluster, node, " ".join(SENDERS.split())))
+    return conclude(faults, good, sql_command(cluster, node, " ".join(SENDERS.split())))
 
 
 CONTROLS = (

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from citadelle.audit.control import Finding
-from citadelle.audit.reads import everywhere, inside, inside_command, judged
+from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
@@ -14,7 +14,7 @@ from citadelle.model.network import dns_names
 LIST_DNS_TABLE = ("nft", "list", "table", "inet", "citadelle_noms")
 
 
-def followed(cluster: Cluster) -> Finding:
+def _dns_egress(cluster: Cluster) -> Finding:
     """Check the addresses that the filter allows for each DNS name, and who may query the DNS."""
     found = {one.name: servers for one, servers in dns_names.resolving(cluster.topology).items()}
     if not found:
@@ -24,7 +24,7 @@ def followed(cluster: Cluster) -> Finding:
     def faults(container: str) -> Iterator[str]:
         rules = inside(cluster, container, *LIST_DNS_TABLE)
         for number, server in enumerate(found[container]):
-            if not (addresses := elements(rules, number)):
+            if not (addresses := _set_addresses(rules, number)):
                 yield f"{server.name} n'a pas d'adresse (« invoke logs --node {container} »)"
             for address in addresses:
                 if not dns_names.is_allowed(cluster.settings, address):
@@ -36,13 +36,13 @@ def followed(cluster: Cluster) -> Finding:
         ).strip():
             yield "un autre compte que celui du résolveur interroge le DNS"
 
-    wrong = everywhere(found, faults)
-    return judged(
+    wrong = on_each(found, faults)
+    return conclude(
         wrong, "\n".join(seen), inside_command(cluster, next(iter(found)), *LIST_DNS_TABLE)
     )
 
 
-def elements(rules: str, number: int) -> list[str]:
+def _set_addresses(rules: str, number: int) -> list[str]:
     """Return a server's addresses from nft's listing (see docker/pod/resolver.py)."""
     body = re.search(rf"set adresses{number} \{{([^}}]*)\}}", rules)
     return re.findall(r"\d+(?:\.\d+){3}", body[1]) if body else []

@@ -10,7 +10,7 @@ from citadelle.model.network.flows import FLOWS
 from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.roles import OUTWARD, UID, Container, Role
+from citadelle.model.topology.roles import EGRESS_ROLES, UID, Container, Role
 
 # This maps each capability's name in Compose to its number (linux/capability.h).
 CAPABILITIES = {
@@ -28,7 +28,7 @@ ARCHIVES, BACKUPS, DRILL = (f"{REPOSITORY}/{part}" for part in ("archive", "back
 
 
 @dataclass(frozen=True)
-class Rights:
+class Privileges:
     """The privileges of one kind of container.
 
     ``account`` is the user that the engine starts it as. ``processes`` holds the uid and the
@@ -58,7 +58,7 @@ _GATEWAY = frozenset({"NET_RAW", "SETUID", "SETGID"})
 _VRRP = frozenset({"NET_ADMIN", "NET_RAW"})
 # A pause container starts as root to set routes or a packet filter, then sleeps as nobody, with no
 # capability.
-_PAUSE = Rights(
+_PAUSE = Privileges(
     "pod",
     "",
     frozenset({(NOBODY, NONE)}),
@@ -66,24 +66,24 @@ _PAUSE = Rights(
     health=False,
 )
 # The container stops when its process does, so it needs no health check.
-_PGBACKREST = Rights(
+_PGBACKREST = Privileges(
     "pg",
     "pgbackrest",
     _unprivileged(Role.BACKUP),
     tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
     health=False,
 )
-_PROMETHEUS = Rights("watch", "prometheus", _unprivileged(Role.WATCH), health=False)
-RIGHTS: dict[str, Rights] = {
-    Role.ETCD: Rights("etcd", "etcd", _unprivileged(Role.ETCD)),
-    Role.PG: Rights(
+_PROMETHEUS = Privileges("watch", "prometheus", _unprivileged(Role.WATCH), health=False)
+PRIVILEGES: dict[str, Privileges] = {
+    Role.ETCD: Privileges("etcd", "etcd", _unprivileged(Role.ETCD)),
+    Role.PG: Privileges(
         "pg",
         "postgres",
         _unprivileged(Role.PG),
         tmpfs=frozenset({"/run/postgresql", "/run/patroni", "/tmp"}),  # noqa: S108  # a tmpfs there
     ),
     # The master runs as root to read the keys; the worker keeps only what `usesrc` needs.
-    Role.GATEWAY: Rights(
+    Role.GATEWAY: Privileges(
         "haproxy",
         "0",
         frozenset({(0, _GATEWAY), (UID[Role.GATEWAY], frozenset({"NET_RAW"}))}),
@@ -91,10 +91,10 @@ RIGHTS: dict[str, Rights] = {
         bounding=_GATEWAY,
         tmpfs=frozenset({"/run/haproxy"}),
     ),
-    Role.HAPROXY: Rights(
+    Role.HAPROXY: Privileges(
         "haproxy", "haproxy", _unprivileged(Role.HAPROXY), tmpfs=frozenset({"/run/haproxy"})
     ),
-    Role.PGBOUNCER: Rights(
+    Role.PGBOUNCER: Privileges(
         "pgbouncer", "pgbouncer", _unprivileged(Role.PGBOUNCER), tmpfs=frozenset({"/run/pgbouncer"})
     ),
     # The container stops as soon as one of its tasks fails, so it needs no health check.
@@ -111,7 +111,7 @@ RIGHTS: dict[str, Rights] = {
             tmpfs=frozenset({"/tmp"}),  # noqa: S108  # a tmpfs there
         ),
     ),
-    Role.COPY: Rights(
+    Role.COPY: Privileges(
         "pg",
         "postgres",
         _unprivileged(Role.COPY),
@@ -120,7 +120,7 @@ RIGHTS: dict[str, Rights] = {
     ),
     Role.IMPORT: _PAUSE,
     # keepalived keeps the capabilities for addresses and raw packets; the endpoint check has none.
-    Role.VIP: Rights(
+    Role.VIP: Privileges(
         "vip",
         "",
         _unprivileged(Role.VIP) | {(UID[Role.VIP], _VRRP)},
@@ -143,7 +143,7 @@ class Expected:
     """The expected state of one container; ``pod`` names the one whose network it shares."""
 
     name: str
-    rights: Rights
+    rights: Privileges
     image: str
     pod: str | None
     networks: frozenset[str]
@@ -151,20 +151,20 @@ class Expected:
     mounts: frozenset[tuple[str, str, bool]]
 
 
-def expected(topology: Topology) -> tuple[Expected, ...]:
+def expected_containers(topology: Topology) -> tuple[Expected, ...]:
     """Return the expected state of every container of the topology."""
     names = {c.name for c in topology.containers}
     rows = []
     for container in topology.containers:
         name, kind, node = container.name, container.role, container.node
-        apart = kind in (*OUTWARD, Role.COPY, Role.VIP)
+        apart = kind in (*EGRESS_ROLES, Role.COPY, Role.VIP)
         shares = not apart and f"{node}-net" in names - {name}
         pod = f"{node}-net" if shares else None
         rows.append(
             Expected(
                 name,
                 _rights(topology, container),
-                images.name(topology, RIGHTS[kind].stage),
+                images.name(topology, PRIVILEGES[kind].stage),
                 pod,
                 frozenset() if pod else _networks(topology, kind, node),
                 frozenset() if pod or apart else _ports(topology, node),
@@ -174,10 +174,10 @@ def expected(topology: Topology) -> tuple[Expected, ...]:
     return tuple(rows)
 
 
-def _rights(topology: Topology, container: Container) -> Rights:
+def _rights(topology: Topology, container: Container) -> Privileges:
     """Return a role's privileges, plus any DNS resolver's: NET_ADMIN, but none for its lookups."""
-    rights = RIGHTS[container.role]
-    if not dns_names.of(topology, container):
+    rights = PRIVILEGES[container.role]
+    if not dns_names.named_servers(topology, container):
         return rights
     resolver = {(dns_names.RESOLVER_UID, held) for held in (frozenset({"NET_ADMIN"}), NONE)}
     return replace(rights, processes=rights.processes | resolver)
@@ -188,7 +188,7 @@ def _networks(topology: Topology, kind: str, node: str) -> frozenset[str]:
         return frozenset()
     if kind is Role.IMPORT:
         return frozenset({"out", "pg"})
-    return frozenset({"out"} if kind in OUTWARD else topology.networks(kind_of(node)))
+    return frozenset({"out"} if kind in EGRESS_ROLES else topology.networks(kind_of(node)))
 
 
 def _ports(topology: Topology, node: str) -> frozenset[tuple[int, str, int]]:

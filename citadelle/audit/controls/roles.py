@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import judged, leader, sql, sql_command
-from citadelle.model.catalog import DBA, DBA_POWERS
+from citadelle.audit.reads import conclude, leader, sql, sql_command
+from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology.credentials import BACKUP_ROLE
@@ -103,7 +103,7 @@ FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole
 WHERE r.oid IS NULL OR has_database_privilege(r.oid, 'postgres', 'CONNECT') AND r.oid NOT IN {DBAS};
 """  # noqa: S608  # a constant
 # These superuser-owned objects, extensions aside, would break an application's own dump.
-SUPERUSER_S = """
+SUPERUSER_OBJECTS = """
 SELECT 'schéma ' || n.nspname FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
     WHERE r.rolsuper AND n.oid >= 16384 AND current_database() <> 'postgres'
     AND n.nspname !~ '^pg_'  -- of a session's temporary tables
@@ -144,7 +144,7 @@ def _exact_rows(query: str, allowed: Callable[[Cluster], Collection[str]], good:
         found = {row for row in sql(cluster, node, query) if row}
         faults = [f"en trop : {row}" for row in sorted(found - wanted)]
         faults += [f"absent : {row}" for row in sorted(wanted - found)]
-        return judged(faults, good, _command(cluster, node, query))
+        return conclude(faults, good, _command(cluster, node, query))
 
     return check
 
@@ -168,7 +168,7 @@ def _in_every_database(
         faults += [f"{name} : base non lue" for name in {application, "postgres"} - set(databases)]
         faults += [f"{database} : absent : {row}" for database, row in sorted(wanted - found)]
         command = _command(cluster, node, query, application)
-        return judged(faults, f"{', '.join(databases)} : {good}", command)
+        return conclude(faults, f"{', '.join(databases)} : {good}", command)
 
     return check
 
@@ -235,16 +235,16 @@ def _administrators(cluster: Cluster) -> Finding:
     # A DBA that has no password yet cannot log in.
     allowed = {f"{r.name} : sans connexion" for r in catalog.roles if catalog.is_dba(r)}
     allowed |= {f"{name} : pgaudit.log=all" for name in catalog.dba_accounts}
-    allowed |= {f"{DBA} : ", f"{DBA} : {', '.join(sorted(DBA_POWERS))}"}
+    allowed |= {f"{DBA} : ", f"{DBA} : {', '.join(sorted(DBA_PREDEFINED_ROLES))}"}
     found = {row for row in sql(cluster, node, ADMINISTRATORS) if row}
     good = "aucun DBA"
     if catalog.dba_accounts:
         good = (
             f"choix de databases.yml : {', '.join(catalog.dba_accounts)}, dans "
-            f"{', '.join(DBA_POWERS)} seulement ; tous leurs ordres sont tracés"
+            f"{', '.join(DBA_PREDEFINED_ROLES)} seulement ; tous leurs ordres sont tracés"
         )
     command = sql_command(cluster, node, " ".join(ADMINISTRATORS.split()))
-    return judged((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
+    return conclude((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
 
 
 CONTROLS = (
@@ -346,10 +346,10 @@ CONTROLS = (
         "PG-39",
         "Une application sauvegarde et restaure sa base entière",
         (),
-        _in_every_database(SUPERUSER_S, "ni schéma, ni table, ni vue du superutilisateur"),
+        _in_every_database(SUPERUSER_OBJECTS, "ni schéma, ni table, ni vue du superutilisateur"),
     ),
 )
-ADMINISTRATION = Control(
+DBA_CONTROL = Control(
     "PG-43",
     "Les DBA sont ceux qui sont déclarés, tracés, sans pouvoir de plus",
     ("Manuel PostgreSQL 17, 21.5",),

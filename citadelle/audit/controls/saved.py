@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import (
-    everywhere,
+    conclude,
     inside_command,
-    judged,
     leader,
+    on_each,
     parameters,
     parameters_command,
 )
@@ -28,21 +28,23 @@ def _archiving(cluster: Cluster) -> Finding:
 
     command = parameters_command(cluster, ("archive_mode", "archive_command", "archive_timeout"))
     good = f"WAL au dépôt, {cluster.settings.backup_archive_seconds} s d'écritures au plus dehors"
-    return judged(everywhere(cluster.pg, faults), good, command)
+    return conclude(on_each(cluster.pg, faults), good, command)
 
 
 def _restorable(cluster: Cluster) -> Finding:
     if not cluster.topology.backup:
-        return judged(["aucun dépôt dans machines.yml"], "", "invoke backup.list")
+        return conclude(["aucun dépôt dans machines.yml"], "", "invoke backup.list")
     found = repository.observe(cluster.topology, leader(cluster))
     good = backups.summary(found) if found and found.backups else ""
     command = inside_command(cluster, f"{cluster.topology.backup[0]}-jobs", *pgbackrest.COMMAND)
-    return judged(backups.warnings(cluster.topology, found), good, f"{command} info")
+    return conclude(backups.warnings(cluster.topology, found), good, f"{command} info")
 
 
 def _restore_drill(cluster: Cluster) -> Finding:
     found = repository.observe(cluster.topology)
-    return judged(drilled.warnings(found), drilled.summary(found), "invoke drill.restore")
+    return conclude(
+        drilled.drill_warnings(found), drilled.drill_summary(found), "invoke drill.restore"
+    )
 
 
 CONTROLS = (

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import environments, files
-from citadelle.audit.controls.rights import expected
-from citadelle.audit.reads import judged
+from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.reads import conclude
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.workspace import SITE
@@ -37,7 +37,7 @@ def _search(cluster: Cluster, what: Iterable[Haystack], kind: str, command: str)
     if not found.size:
         faults.append(f"rien n'a été lu : {kind}")
     good = f"{found.places} {kind}, {decimal(found.size / 1e6)} Mo lus : aucun secret, aucune clé"
-    return judged(faults, good, command)
+    return conclude(faults, good, command)
 
 
 def _names(cluster: Cluster, kind: str) -> list[str]:
@@ -73,10 +73,10 @@ def _descriptions(cluster: Cluster) -> Finding:
 
 
 def _processes(cluster: Cluster) -> Finding:
-    rows = expected(cluster.topology)
+    rows = expected_containers(cluster.topology)
     hidden: list[str] = []
-    what = environments.shown(cluster, rows, hidden)
-    command = f"docker exec {cluster.topology.container(rows[0].name)} sh -c '{environments.READ}'"
+    what = environments._process_environments(cluster, rows, hidden)
+    command = f"docker exec {cluster.topology.container(rows[0].name)} sh -c '{environments.READ_PROCESSES}'"
     finding = _search(cluster, what, "lectures de lignes de commande et d'environnements", command)
     if not finding.ok or not hidden:
         return finding
@@ -85,7 +85,7 @@ def _processes(cluster: Cluster) -> Finding:
 
 
 def _logs(cluster: Cluster) -> Finding:
-    names = [cluster.topology.container(row.name) for row in expected(cluster.topology)]
+    names = [cluster.topology.container(row.name) for row in expected_containers(cluster.topology)]
 
     def texts() -> Iterator[Haystack]:
         for name in names:
@@ -100,7 +100,7 @@ def _logs(cluster: Cluster) -> Finding:
     return _search(cluster, texts(), "journaux", f"docker logs {names[0]} 2>&1")
 
 
-def written(cluster: Cluster, *roots: Path) -> Iterator[Path]:
+def generated_files(cluster: Cluster, *roots: Path) -> Iterator[Path]:
     """Yield the files under these directories, except this cluster's own ``.env`` and keys."""
     own = cluster.home.pki.resolve()
     seen = set()
@@ -118,10 +118,10 @@ def _reports(cluster: Cluster) -> Finding:
     roots = (SITE / "reports", SITE / "build", cluster.home.build)
 
     def texts() -> Iterator[Haystack]:
-        for path in written(cluster, *roots):
+        for path in generated_files(cluster, *roots):
             # A file that was deleted since it was listed has nothing left to search.
             with suppress(FileNotFoundError), path.open("rb") as file:
-                yield os.path.relpath(path, SITE), secret_scan.plain(file)
+                yield os.path.relpath(path, SITE), secret_scan.decompress(file)
 
     command = "grep -r -a -F -f SECRETS reports build --exclude-dir=pki"
     return _search(cluster, texts(), "fichiers de reports/ et build/", command)
@@ -143,16 +143,18 @@ def _distribution(cluster: Cluster) -> Finding:
     canaries = secret_scan.of_settings(cluster.settings)
     found = files.delivered(cluster)
     faults = (
-        f for r in cluster.topology.consumers for f in files.misheld(r, found[r.name], canaries)
+        f
+        for r in cluster.topology.consumers
+        for f in files.secret_faults(r, found[r.name], canaries)
     )
     good = f"{len(found)} volumes : chaque secret chez ses seuls détenteurs (credentials.py)"
-    return judged(faults, good, _volumes(cluster))
+    return conclude(faults, good, _volumes(cluster))
 
 
 def _data(cluster: Cluster) -> Finding:
-    faults = [str(hit) for hit in files.in_data(cluster)]
+    faults = [str(hit) for hit in files.secrets_in_data(cluster)]
     good = "données d'etcd et de PostgreSQL lues en entier : aucun secret, aucune clé"
-    return judged(faults, good, _volumes(cluster))
+    return conclude(faults, good, _volumes(cluster))
 
 
 def _modes(cluster: Cluster) -> Finding:
@@ -161,11 +163,11 @@ def _modes(cluster: Cluster) -> Finding:
     def faults() -> Iterator[str]:
         for r in cluster.topology.consumers:
             listed = {*delivery.files(cluster, r)}
-            yield from files.misplaced(r, found[r.name], listed)
+            yield from files.metadata_faults(r, found[r.name], listed)
 
     count = sum(len(content) for content in found.values())
     good = f"{count} fichiers et répertoires : 0400 et 0500, au compte qui les lit, tous attendus"
-    return judged(faults(), good, _volumes(cluster))
+    return conclude(faults(), good, _volumes(cluster))
 
 
 def _contents(cluster: Cluster) -> Finding:
@@ -174,30 +176,30 @@ def _contents(cluster: Cluster) -> Finding:
     def faults() -> Iterator[str]:
         for r in cluster.topology.consumers:
             expected = delivery.files(cluster, r)
-            yield from files.altered(r, found[r.name], expected)
+            yield from files.content_faults(r, found[r.name], expected)
         # These containers were created for other files than those that their volume now holds.
         for name in delivery.pending(cluster):
             yield f"{name} : démarré avec d'autres fichiers (« invoke up »)"
 
     good = f"{len(found)} volumes : ce que donnent le dépôt, .env et build/pki, lu par tous"
-    return judged(faults(), good, _volumes(cluster))
+    return conclude(faults(), good, _volumes(cluster))
 
 
 def _leaf_keys(cluster: Cluster) -> Finding:
-    owners = files.owners(cluster)
-    faults = files.strange_keys(files.delivered(cluster), files.keys_of(cluster.home), owners)
+    owners = files.key_owners(cluster)
+    faults = files.key_faults(files.delivered(cluster), files.keys_of(cluster.home), owners)
     good = f"{len(owners)} clés privées, chacune dans le volume de son seul conteneur"
-    return judged(faults, good, _volumes(cluster))
+    return conclude(faults, good, _volumes(cluster))
 
 
 def _authority_keys(cluster: Cluster) -> Finding:
     canaries = {f: n for f, n in secret_scan.of_keys(cluster.home).items() if n.endswith("/ca")}
     volumes = files.delivered(cluster).items()
     what = [(f"{name}:{f.path}", [f.content]) for name, found in volumes for f in found]
-    hits = [*secret_scan.search(what, canaries).hits, *files.in_data(cluster)]
+    hits = [*secret_scan.search(what, canaries).hits, *files.secrets_in_data(cluster)]
     faults = [str(hit) for hit in hits if hit.name.endswith("/ca")]
     good = f"{len(set(canaries.values()))} autorités : aucune de leurs clés dans un volume"
-    return judged(faults, good, _volumes(cluster))
+    return conclude(faults, good, _volumes(cluster))
 
 
 def _volumes(cluster: Cluster) -> str:

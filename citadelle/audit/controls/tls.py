@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import probes, resolvers
-from citadelle.audit.controls.probes import Entrance, Shown
-from citadelle.audit.reads import everywhere, inside, inside_command, judged, once
+from citadelle.audit.controls.probes import ClientCert, TlsEndpoint
+from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import client_tls
-from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Protocol
+from citadelle.model.network.listeners import LISTENERS, ClientAuth, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.inventory import kind_of
@@ -40,21 +40,21 @@ LOOPBACK = {
 }
 
 
-@once
-def _negotiated(cluster: Cluster, endpoint: Entrance) -> tuple[str, str, bytes]:
+@cached
+def _negotiated(cluster: Cluster, endpoint: TlsEndpoint) -> tuple[str, str, bytes]:
     """Return the TLS version, the suite and the certificate (DER) that an endpoint negotiates."""
     tls = probes.context(
-        cluster, endpoint.listener, probes.own(cluster.topology, endpoint.listener)
+        cluster, endpoint.listener, probes.client_cert(cluster.topology, endpoint.listener)
     )
     with probes.session(endpoint, tls) as found:
         suite = cast("tuple[str, str, int]", found.cipher())[0]
         return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
 
 
-def _legacy_context(cluster: Cluster, endpoint: Entrance, suites: str = "ALL") -> ssl.SSLContext:
+def _legacy_context(cluster: Cluster, endpoint: TlsEndpoint, suites: str = "ALL") -> ssl.SSLContext:
     """Return a context that offers only TLS 1.2 and older versions."""
     tls = probes.context(
-        cluster, endpoint.listener, probes.own(cluster.topology, endpoint.listener)
+        cluster, endpoint.listener, probes.client_cert(cluster.topology, endpoint.listener)
     )
     tls.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     tls.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -63,14 +63,16 @@ def _legacy_context(cluster: Cluster, endpoint: Entrance, suites: str = "ALL") -
     return tls
 
 
-def _all(cluster: Cluster) -> tuple[Entrance, ...]:
-    return probes.entrances(cluster.topology)
+def _all(cluster: Cluster) -> tuple[TlsEndpoint, ...]:
+    return probes.endpoints(cluster.topology)
 
 
 def _command(cluster: Cluster, option: str) -> str:
     """Return the command with which an auditor repeats a handshake on the first endpoint."""
     first = _all(cluster)[0]
-    return probes.tls_command(cluster, first, option, probes.own(cluster.topology, first.listener))
+    return probes.tls_command(
+        cluster, first, option, probes.client_cert(cluster.topology, first.listener)
+    )
 
 
 def _tls13(cluster: Cluster) -> Finding:
@@ -82,7 +84,7 @@ def _tls13(cluster: Cluster) -> Finding:
     ]
     suites = ", ".join(sorted({suite for _, suite in seen.values()}))
     good = f"{len(seen)} ports : TLSv1.3 ; suites négociées : {suites}"
-    return judged(faults, good, _command(cluster, "-tls1_3"))
+    return conclude(faults, good, _command(cluster, "-tls1_3"))
 
 
 def _expected_alert(listener: Listener) -> str:
@@ -92,7 +94,9 @@ def _expected_alert(listener: Listener) -> str:
 
 
 def _no_downgrade(cluster: Cluster) -> Finding:
-    strict = (e for e in _all(cluster) if not client_tls.takes_1_2(cluster.settings, e.listener))
+    strict = (
+        e for e in _all(cluster) if not client_tls.accepts_tls12(cluster.settings, e.listener)
+    )
     found = {
         endpoint: probes.refusal(endpoint, _legacy_context(cluster, endpoint))
         for endpoint in strict
@@ -103,22 +107,24 @@ def _no_downgrade(cluster: Cluster) -> Finding:
         if not re.search(_expected_alert(endpoint.listener), reason)
     ]
     good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
-    if client_tls.is_lowered(cluster.settings):
+    if client_tls.allows_tls12(cluster.settings):
         good += " ; celles des applications : voir TL-10"
-    return judged(faults, good, _command(cluster, "-tls1_2"))
+    return conclude(faults, good, _command(cluster, "-tls1_2"))
 
 
 def _old_clients(cluster: Cluster) -> Finding:
     """Where .env allows TLS 1.2, check that strong suites are accepted and all others refused."""
-    if not client_tls.is_lowered(cluster.settings):
-        return judged([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
-    found = [e for e in _all(cluster) if client_tls.takes_1_2(cluster.settings, e.listener)]
+    if not client_tls.allows_tls12(cluster.settings):
+        return conclude([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
+    found = [e for e in _all(cluster) if client_tls.accepts_tls12(cluster.settings, e.listener)]
     # This also covers TLS 1.0 and 1.1, whose suites are all among the weak ones.
-    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.SUITES)))
+    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.TLS12_SUITES)))
 
     def faults() -> Iterator[str]:
         for endpoint in found:
-            if why := _handshake(endpoint, _legacy_context(cluster, endpoint, client_tls.CIPHERS)):
+            if why := _handshake(
+                endpoint, _legacy_context(cluster, endpoint, client_tls.TLS12_CIPHERS)
+            ):
                 yield f"{endpoint} : TLS 1.2 refusé ({why})"
             why = _handshake(endpoint, _legacy_context(cluster, endpoint, weak))
             if "HANDSHAKE_FAILURE" not in why:
@@ -126,13 +132,13 @@ def _old_clients(cluster: Cluster) -> Finding:
 
     good = (
         f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} ports des applications acceptent "
-        f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.SUITES)}"
+        f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.TLS12_SUITES)}"
     )
     option = f"-tls1_2 -cipher '{weak}:@SECLEVEL=0'"
-    return judged(faults(), good, probes.tls_command(cluster, found[0], option, None))
+    return conclude(faults(), good, probes.tls_command(cluster, found[0], option, None))
 
 
-def _handshake(endpoint: Entrance, tls: ssl.SSLContext) -> str:
+def _handshake(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     """Return the alert that fails a handshake, if any; before TLS 1.3, none can come later."""
     try:
         with probes.session(endpoint, tls):
@@ -146,13 +152,13 @@ def _without_certificate(cluster: Cluster) -> Finding:
     contexts = {endpoint: probes.context(cluster, endpoint.listener, None) for endpoint in found}
     good = f"{len(found)} ports internes : alerte certificate_required"
     command = probes.tls_command(cluster, found[0], "-tls1_3", None)
-    return judged(_not_refused(contexts, "REQUIRED"), good, command)
+    return conclude(_not_refused(contexts, "REQUIRED"), good, command)
 
 
-def _client_certificates(topology: Topology) -> list[Shown]:
+def _client_certificates(topology: Topology) -> list[ClientCert]:
     """Return a valid client certificate for each listener that requires one."""
-    listeners = (listener for listener in LISTENERS if listener.demand is Demand.REQUIRED)
-    return [shown for listener in listeners if (shown := probes.own(topology, listener))]
+    listeners = (listener for listener in LISTENERS if listener.client_auth is ClientAuth.REQUIRED)
+    return [shown for listener in listeners if (shown := probes.client_cert(topology, listener))]
 
 
 def _other_planes(cluster: Cluster) -> Finding:
@@ -169,10 +175,10 @@ def _other_planes(cluster: Cluster) -> Finding:
         f"{len(found)} ports × certificats des autres autorités : tous refusés par une alerte TLS"
     )
     foreign = next(shown for shown in candidates if shown[0] != found[0].listener.client_plane)
-    return judged(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", foreign))
+    return conclude(faults, good, probes.tls_command(cluster, found[0], "-tls1_3", foreign))
 
 
-def _not_refused(contexts: dict[Entrance, ssl.SSLContext], reasons: str) -> Iterator[str]:
+def _not_refused(contexts: dict[TlsEndpoint, ssl.SSLContext], reasons: str) -> Iterator[str]:
     """Yield the endpoints that did not refuse with one of these alerts."""
     for endpoint, tls in contexts.items():
         alert = probes.refusal(endpoint, tls)
@@ -192,13 +198,13 @@ def _served_certificates(cluster: Cluster) -> Finding:
             listener, served = endpoint.listener, _negotiated(cluster, endpoint)[2]
             wanted = [
                 (listener.server_plane, name)
-                for name in listener.shows(cluster.topology, endpoint.place.node)
+                for name in listener.server_certificates(cluster.topology, endpoint.place.node)
             ]
             if served not in map(inventory.get, wanted):
                 yield f"{endpoint} : certificat autre que celui de l'inventaire"
 
     good = f"{len(_all(cluster))} ports : celui de l'inventaire, vérifié"
-    return judged(faults(), good, _command(cluster, "-tls1_3 -showcerts"))
+    return conclude(faults(), good, _command(cluster, "-tls1_3 -showcerts"))
 
 
 def _rejects_cleartext(cluster: Cluster) -> Finding:
@@ -214,14 +220,14 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
 
     place = found[0].place
     good = "etcd, API REST, tunnels, administration : une requête en clair n'a pas de réponse"
-    return judged(faults(), good, f"curl --include http://{place.host}:{place.port}/version")
+    return conclude(faults(), good, f"curl --include http://{place.host}:{place.port}/version")
 
 
 def _ports(cluster: Cluster) -> Finding:
     wanted = expected_ports(cluster)
 
     def faults(name: str) -> Iterator[str]:
-        found = probes.listeners(cluster, name)
+        found = probes.listening_ports(cluster, name)
         for address, port in sorted(found - wanted[name]):
             yield f"écoute sur {address}:{port}"
         # A missing port may mean that the table was not read, or is another namespace's.
@@ -230,18 +236,18 @@ def _ports(cluster: Cluster) -> Finding:
 
     good = f"{', '.join(wanted)} : les ports de docs/flux.md (TCP), rien d'autre"
     command = inside_command(cluster, cluster.etcd[0], "cat", "/proc/net/tcp")
-    return judged(everywhere(wanted, faults), good, command)
+    return conclude(on_each(wanted, faults), good, command)
 
 
 def expected_ports(cluster: Cluster) -> dict[str, frozenset[tuple[str, int]]]:
     """Return exactly the addresses and ports that each node must listen on."""
     found = {node: set(_loopback(cluster, kind_of(node))) for node in cluster.topology.nodes}
     for listener in LISTENERS:
-        for place in listener.places(cluster.topology):
+        for place in listener.listen_addresses(cluster.topology):
             # Published ports belong to the host, not to the node.
             if ip_address(place.host) in cluster.topology.subnets[listener.network]:
                 found[place.node].add((place.host, place.port))
-    return {name: frozenset(places) for name, places in found.items()}
+    return {name: frozenset(listen_addresses) for name, listen_addresses in found.items()}
 
 
 def _loopback(cluster: Cluster, kind: str) -> Iterable[tuple[str, int]]:
@@ -261,8 +267,8 @@ def _connection_limits(cluster: Cluster) -> Finding:
                 yield f"port {port} sans borne : un flot muet le fermerait aux autres"
 
     good = f"{', '.join(cluster.topology.pause_containers)} : chaque port est borné"
-    return judged(
-        everywhere(cluster.topology.pause_containers, faults),
+    return conclude(
+        on_each(cluster.topology.pause_containers, faults),
         good,
         inside_command(cluster, cluster.topology.pause_containers[0], *RULES),
     )
@@ -277,6 +283,8 @@ CONTROLS = (
     Control("TL-06", "Rien ne répond en clair", (), _rejects_cleartext),
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
     Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _connection_limits),
-    Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers.followed),
+    Control(
+        "TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers._dns_egress
+    ),
     Control("TL-10", "TLS 1.2 : par choix seulement, et suites fortes", (), _old_clients),
 )

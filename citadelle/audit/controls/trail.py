@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import everywhere, judged, leader, sql, sql_command
+from citadelle.audit.reads import conclude, leader, on_each, sql, sql_command
 from citadelle.deploy import context
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
@@ -22,7 +22,7 @@ UNAUDITED = (
     "(SELECT FROM pg_class, aclexplode(relacl) WHERE oid = to_regclass(name) "
     "AND privilege_type = wanted AND grantee = 'citadelle_audit'::regrole);"
 )
-KEPT = (
+TRIGGER_ENABLED = (
     "SELECT evtname FROM pg_event_trigger WHERE evtname = 'citadelle_audit' AND evtenabled = 'O';"
 )
 
@@ -36,22 +36,22 @@ def _classes(cluster: Cluster) -> Finding:
             yield f"pgaudit.log = « {found} » (attendu : « {wanted} »)"
 
     command = sql_command(cluster, cluster.pg[0], CLASSES)
-    return judged(everywhere(cluster.pg, faults), f"de tous les rôles : {wanted}", command)
+    return conclude(on_each(cluster.pg, faults), f"de tous les rôles : {wanted}", command)
 
 
 def _tables(cluster: Cluster) -> Finding:
     node, faults, count = leader(cluster), [], 0
-    command = sql_command(cluster, node, KEPT, cluster.settings.app_database)
+    command = sql_command(cluster, node, TRIGGER_ENABLED, cluster.settings.app_database)
     for one in (one for one in cluster.settings.catalog.databases if one.audited):
         wanted = [(table, right) for table, rights in one.audited for right in rights.split(", ")]
         query = UNAUDITED.format(", ".join(f"({literal(t)}, '{right}')" for t, right in wanted))
         missing = sql(cluster, node, query, one.name)
         faults += [f"{one.name} : {row} : pas tracé (la table existe-t-elle ?)" for row in missing]
-        if not sql(cluster, node, KEPT, one.name):
+        if not sql(cluster, node, TRIGGER_ENABLED, one.name):
             faults.append(f"{one.name} : le propriétaire d'une table peut arrêter sa trace")
         count, command = count + len(wanted), sql_command(cluster, node, query, one.name)
     good = f"{count} droits tracés" if count else "aucune table nommée"
-    return judged(sorted(faults), good, command)
+    return conclude(sorted(faults), good, command)
 
 
 CONTROLS = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-from citadelle.audit.reads import answer, inside, once, parameters
+from citadelle.audit.reads import cached, inside, parameters, patroni_get
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
@@ -47,18 +47,18 @@ def _ask(cluster: Cluster, component: str, name: str) -> str:
     if component == "PostgreSQL":
         return parameters(cluster, name)["server_version"]
     if component == "Patroni":
-        return str(answer(cluster, name, "/patroni")["patroni"]["version"])
+        return str(patroni_get(cluster, name, "/patroni")["patroni"]["version"])
     (argv,) = [row[2] for row in COMMANDS if row[0] == component]
     return " ".join(inside(cluster, name, *argv).splitlines()[0].split())
 
 
-@once
-def said(cluster: Cluster, component: str) -> dict[str, str]:
+@cached
+def reported(cluster: Cluster, component: str) -> dict[str, str]:
     """Return the version that a component reports in each of its containers."""
     return {name: _ask(cluster, component, name) for name in _containers(cluster, component)}
 
 
-def all_said(cluster: Cluster) -> dict[str, str]:
+def all_reported(cluster: Cluster) -> dict[str, str]:
     """Return each component's version, or all of them if its containers differ."""
 
     def versions(component: str) -> Iterator[str]:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import everywhere, inside, inside_command, judged
+from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.deploy import containers
 from citadelle.machines.vip import holders, problem
 from citadelle.model.cluster import Cluster
@@ -17,7 +17,7 @@ from citadelle.model.topology import Topology
 COUNTER = re.compile(r"counter packets \d+ bytes \d+ ")
 
 
-def table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
+def vip_table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
     """Yield each extra or missing rule in the nftables table of the virtual address."""
     start = f"ip daddr {topology.vip}"
     dnat = [
@@ -41,24 +41,24 @@ def table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
 def _virtual_address(cluster: Cluster) -> Finding:
     topology = cluster.topology
     if not topology.vip:
-        return judged([], "VIRTUAL_ADDRESS vide : ni keepalived ni VRRP", "invoke status")
+        return conclude([], "VIRTUAL_ADDRESS vide : ni keepalived ni VRRP", "invoke status")
     argv = ("nft", "list", "table", "ip", vip.table(topology))
     names = [vip.container(node) for node in topology.vip_nodes]
 
     def faults(node: str) -> Iterator[str]:
-        return table_faults(topology, node, inside(cluster, vip.container(node), *argv))
+        return vip_table_faults(topology, node, inside(cluster, vip.container(node), *argv))
 
     machines = holders(topology, containers.health(cluster))
-    found = [*filter(None, [problem(topology, machines)]), *everywhere(topology.vip_nodes, faults)]
+    found = [*filter(None, [problem(topology, machines)]), *on_each(topology.vip_nodes, faults)]
     good = (
         f"{topology.vip} sur {', '.join(machines)}, ports "
         f"{', '.join(map(str, vip.ports(topology)))} seuls ; {', '.join(names)} : réseau de la "
         "machine, NET_ADMIN et NET_RAW, sans root ; VRRP sans authentification (docs/securite.md)"
     )
-    return judged(found, good, inside_command(cluster, names[0], *argv))
+    return conclude(found, good, inside_command(cluster, names[0], *argv))
 
 
-CONTROLS = (
+VIP_CONTROLS = (
     Control(
         "CT-30",
         "Adresse virtuelle : un seul porteur, les seuls ports des bases",

@@ -96,7 +96,7 @@ def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
     def one(name: str) -> Json:
         path = f"/{kind}s/{quote(name, safe='/:@')}{'/json' * (kind in ('container', 'image'))}"
         try:
-            return dict(call(hosts.where(name), path, seconds=cli.PATIENCE_SECONDS))
+            return dict(call(hosts.where(name), path, seconds=cli.TIMEOUT_SECONDS))
         except MissingError:
             if missing_ok:
                 return {}
@@ -107,7 +107,7 @@ def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
     return [next(found[hosts.where(name)]) for name in names]
 
 
-def listed(
+def list_objects(
     kind: str, machine: Machine, labels: Mapping[str, str | None], **filters: Sequence[str]
 ) -> list[Json]:
     """List the objects that carry all of these Citadelle labels. None matches any value."""

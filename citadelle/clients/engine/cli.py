@@ -15,7 +15,7 @@ from citadelle.model.topology.machine import HERE, LocatedName, Machine
 # An error quotes at most this many lines of output. The rest is in the component's log.
 ERROR_LINES = 8
 # This default allows for building or loading an image. Callers in a hurry pass a shorter one.
-PATIENCE_SECONDS = 600.0
+TIMEOUT_SECONDS = 600.0
 # After SIGTERM, Compose finishes within a second, or longer on a busy machine.
 ENDING_SECONDS = 20.0
 # This matches Docker's error, then Podman's, for a volume whose directory is missing.
@@ -75,8 +75,8 @@ def _machines(argv: Iterable[str]) -> list[Machine]:
 def docker(
     *argv: str,
     stdin: bytes | None = None,
-    seconds: float = PATIENCE_SECONDS,
-    aloud: bool = False,
+    seconds: float = TIMEOUT_SECONDS,
+    show_stderr: bool = False,
     on: Machine | None = None,
 ) -> str:
     """Run ``docker`` and return its output. With ``show_stderr``, the operator sees stderr.
@@ -90,13 +90,15 @@ def docker(
 
         def part(machine: Machine) -> str:
             own = [w for w in argv if not isinstance(w, LocatedName) or w.machine == machine]
-            return docker(*own, stdin=stdin, seconds=seconds, aloud=aloud)
+            return docker(*own, stdin=stdin, seconds=seconds, show_stderr=show_stderr)
 
         return "".join(hosts.each(machines, part).values())
     # Let Podman use its own builder. BuildKit would be downloaded and run as a container.
     variables = {"DOCKER_BUILDKIT": "0"} if argv[0] == "build" and hosts.is_podman(HERE) else {}
     try:
-        result = _run_to_exit(command(*argv, on=on), stdin, seconds, variables, aloud=aloud)
+        result = _run_to_exit(
+            command(*argv, on=on), stdin, seconds, variables, show_stderr=show_stderr
+        )
     except subprocess.TimeoutExpired:
         raise too_long(argv[0], seconds) from None
     if result.returncode:
@@ -129,7 +131,7 @@ def _run_to_exit(
     seconds: float,
     variables: dict[str, str],
     *,
-    aloud: bool,
+    show_stderr: bool,
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a command and wait for it to exit, even after an interruption or a timeout.
 
@@ -137,7 +139,7 @@ def _run_to_exit(
     for a second or two, concurrently with the next command (`destroy`, or another `up`).
     """
     entry = None if stdin is None else subprocess.PIPE
-    errors = None if aloud else subprocess.PIPE
+    errors = None if show_stderr else subprocess.PIPE
     with subprocess.Popen(
         argv, stdin=entry, stdout=subprocess.PIPE, stderr=errors, env=os.environ | variables
     ) as process:

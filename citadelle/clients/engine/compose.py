@@ -96,12 +96,12 @@ class Project:
     def _model(self, machine: Machine) -> api.Json:
         values = dict(line.split("=", 1) for line in self.variables.read_text().splitlines())
         model = yaml.safe_load(Template(self.file(machine).read_text()).substitute(values))
-        return adapted(
+        return adapt_model(
             model, for_podman=hosts.is_podman(machine), selinux=system.has_selinux(machine)
         )
 
 
-def adapted(model: api.Json, *, for_podman: bool, selinux: bool) -> api.Json:
+def adapt_model(model: api.Json, *, for_podman: bool, selinux: bool) -> api.Json:
     """Return the Compose model, adapted for Podman and for SELinux.
 
     The planner does not see these changes, which reach a container only when it is next replaced.

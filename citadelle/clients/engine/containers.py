@@ -124,16 +124,16 @@ def find(*names: str) -> list[Container]:
 
 def everything(machine: Machine = HERE) -> list[Container]:
     """Return all the containers of a machine, including those that are not Citadelle's."""
-    return find(*named(api.listed("container", machine, {}), machine))
+    return find(*named(api.list_objects("container", machine, {}), machine))
 
 
 def using(volume: str) -> list[str]:
     """Return the names of the containers that mount a volume, running or not."""
     machine = hosts.where(volume)
-    return [*named(api.listed("container", machine, {}, volume=[volume]), machine)]
+    return [*named(api.list_objects("container", machine, {}, volume=[volume]), machine)]
 
 
-def _run_on(names: Iterable[str], *argv: str, seconds: float = cli.PATIENCE_SECONDS) -> None:
+def _run_on(names: Iterable[str], *argv: str, seconds: float = cli.TIMEOUT_SECONDS) -> None:
     if names := [*names]:
         cli.docker(*argv, *names, seconds=seconds)
 
@@ -156,7 +156,7 @@ def _stop(names: Iterable[str], grace: int) -> None:
         names,
         "stop",
         *cli.options(time=grace),
-        seconds=SECONDS + grace if grace else cli.PATIENCE_SECONDS,
+        seconds=SECONDS + grace if grace else cli.TIMEOUT_SECONDS,
     )
 
 
@@ -255,7 +255,7 @@ def logs(container: str, since: str = "", lines: int = 0) -> str:
             log_command(container, since, lines),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=cli.PATIENCE_SECONDS,
+            timeout=cli.TIMEOUT_SECONDS,
             check=False,  # checked below, to quote the output
         )
     except subprocess.TimeoutExpired:

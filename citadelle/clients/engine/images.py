@@ -76,7 +76,7 @@ def identifiers(repository: str = "", machine: Machine = HERE) -> dict[str, str]
     # Docker sizes each image it lists, so filter there. Podman's filter matches other names.
     asked = [repository] if repository and not hosts.is_podman(machine) else []
     rows = sorted(
-        api.listed("image", machine, {}, reference=asked), key=lambda row: -row["Created"]
+        api.list_objects("image", machine, {}, reference=asked), key=lambda row: -row["Created"]
     )
     return {
         LocatedName(name, machine): LocatedName(row["Id"], machine)

@@ -62,7 +62,7 @@ def get(name: str) -> Network:
 
 def everything(machine: Machine = HERE) -> list[Network]:
     """Return all the networks of a machine, Citadelle's or not, without their members."""
-    return [parse(row, machine) for row in api.listed("network", machine, {})]
+    return [parse(row, machine) for row in api.list_objects("network", machine, {})]
 
 
 def create_closed(name: str, labels: Mapping[str, str]) -> None:

@@ -14,7 +14,7 @@ def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None
     """Return the names of the objects of a kind that carry all labels (None: any value), sorted."""
 
     def listed(machine: Machine) -> set[LocatedName]:
-        rows = api.listed(kind, machine, labels)
+        rows = api.list_objects(kind, machine, labels)
         if kind == "image":
             return {
                 LocatedName(name, machine) for row in rows for name in images.tags(row, machine)

@@ -32,7 +32,7 @@ def _parse(row: api.Json, machine: Machine) -> Volume:
 
 def find(machine: Machine, **labels: str) -> list[Volume]:
     """Return the volumes of a machine that carry these labels."""
-    return [_parse(row, machine) for row in api.listed("volume", machine, labels)]
+    return [_parse(row, machine) for row in api.list_objects("volume", machine, labels)]
 
 
 def get(name: str) -> Volume:

@@ -11,31 +11,35 @@ from typing import Any
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump.dump_text import ENCODING
 
-MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+BOM_CODECS = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
 # The code pages in which PowerShell's ">" may decode pg_dump's output, turning "é" into "├®".
-CONSOLES = ("cp850", "cp437", "cp1252")
+CODE_PAGES = ("cp850", "cp437", "cp1252")
 # What é, è, à, ç and their capitals become there, from UTF-8 (True) or from WIN1252 (False).
 MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
-HEAD = 1000
-AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
+HEAD_CHARACTERS = 1000
+DUMP_AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
 
 
-def marked(file: io.BufferedReader[Any]) -> str:
+def bom_codec(file: io.BufferedReader[Any]) -> str:
     """Return the codec that a file's byte order mark names, if it has one."""
-    return next((codec for mark, codec in MARKS.items() if file.peek(3).startswith(mark)), "")
+    return next((codec for mark, codec in BOM_CODECS.items() if file.peek(3).startswith(mark)), "")
 
 
-def console(file: io.BufferedReader[Any]) -> str:
+def detect_code_page(file: io.BufferedReader[Any]) -> str:
     """Return the code page in which a file with a BOM had its UTF-8 misread, or "".
 
     Raises:
         CitadelleError: when the text was misread and cannot be restored with certainty.
     """
     # Scores each code page that fits every line: the Western characters it gives, minus the others.
-    pages, damage, utf8 = dict.fromkeys(CONSOLES, 0), 0, True
+    pages, damage, utf8 = dict.fromkeys(CODE_PAGES, 0), 0, True
     for number, line in enumerate(_decoded_lines(file)):
         if not number and line.startswith(("PGDMP", "toc.dat")):
-            raise CitadelleError(f"PowerShell a abîmé cette archive. {AGAIN}")
+            raise CitadelleError(f"PowerShell a abîmé cette archive. {DUMP_AGAIN}")
         if line.isascii():
             utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
             continue
@@ -45,7 +49,7 @@ def console(file: io.BufferedReader[Any]) -> str:
     if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
         return best
     if damage > 0 or any(pages.values()):
-        raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {AGAIN}")
+        raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {DUMP_AGAIN}")
     return ""
 
 
@@ -63,18 +67,20 @@ def _western_score(text: str) -> int:
 
 def _decoded_lines(file: io.BufferedReader[Any]) -> Iterator[str]:
     try:
-        with io.TextIOWrapper(file, marked(file), newline="\n") as text:
+        with io.TextIOWrapper(file, bom_codec(file), newline="\n") as text:
             yield from text
     except UnicodeError:
-        raise CitadelleError(f"Ce fichier est tronqué, ou mêle deux encodages. {AGAIN}") from None
+        raise CitadelleError(
+            f"Ce fichier est tronqué, ou mêle deux encodages. {DUMP_AGAIN}"
+        ) from None
 
 
-def lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
+def text_lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
     """Return a file's lines as pg_dump wrote them; a file with a BOM is converted to UTF-8."""
-    codec = marked(file)
+    codec = bom_codec(file)
     # CRLF is converted only in a dump: in a script's literals it may be intended.
     start = file.peek(1).decode(codec or "latin1", "ignore")
-    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD])
+    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD_CHARACTERS])
     found = _recoded(_decoded_lines(file), page) if codec else file
     return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
 

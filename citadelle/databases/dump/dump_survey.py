@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import EVERYBODY, Inventory
 from citadelle.databases.dump import dump_text
 from citadelle.databases.dump.dump_text import NAME, Rows, Statement
-from citadelle.model.parsing.quoting import LISTS, listed
+from citadelle.model.parsing.quoting import LISTS, format_list
 
 QUALIFIED = rf"{NAME}(?:\.{NAME})?"
 # These patterns capture role names in the groups `owner`, `actor`, `grantee` and `subjects`.
@@ -34,7 +34,7 @@ DATABASE = (
     rf"|ALTER ROLE {NAME} IN DATABASE |\\connect |\\encoding SQL_ASCII$"
 )
 # The audit trigger in a dump of a Citadelle database; config/postgresql/base.sql.j2 recreates it.
-TRAIL = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
+AUDIT_TRIGGER = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
 RESTRICT = r"\\(?:un)?restrict \w+$"
 ROUTINE = rf"CREATE (?:FUNCTION|PROCEDURE) ({QUALIFIED})\("
 DECIDED = (
@@ -129,7 +129,7 @@ class Survey:
                 found.size += len(item.text)
             elif item.match(DATABASE):
                 found._database(item)
-            elif not (item.match(RESTRICT) or re.match(TRAIL, item.text)):
+            elif not (item.match(RESTRICT) or re.match(AUDIT_TRIGGER, item.text)):
                 found._roles(item)
                 found._objects(item)
         return found
@@ -196,7 +196,7 @@ def options(creation: Statement) -> dict[str, str]:
 def setting(one: Statement, found: re.Match[str], group: int = 1) -> dict[str, str]:
     """Return the setting whose name is in a match group and whose value is in the next group."""
     name, items = ".".join(one.names(found, group)).lower(), one.names(found, group + 1)
-    return {name: listed(items) if name in LISTS else ", ".join(items)}
+    return {name: format_list(items) if name in LISTS else ", ".join(items)}
 
 
 def collations(one: Statement) -> list[re.Match[str]]:

@@ -11,7 +11,7 @@ from citadelle.base.errors import CitadelleError
 
 BLOCK = 1 << 18
 START, COMPLETE = b"-- PostgreSQL database dump", b"-- PostgreSQL database dump complete"
-CUT = (
+TRUNCATED = (
     "Ce fichier ne finit pas comme un pg_dump : il est tronqué, ou on l'a prolongé (--script le "
     "joue alors tel quel)."
 )
@@ -111,7 +111,7 @@ def read(
             if COPY.fullmatch(sql):
                 yield from _rows(lines)
     if not complete:
-        raise CitadelleError(CUT)
+        raise CitadelleError(TRUNCATED)
 
 
 def _codec(encoding: str) -> str:
@@ -134,7 +134,7 @@ def _statement(line: bytes, lines: Iterator[bytes]) -> tuple[bytes, bytes]:
             taken.append(line)
             line, at = next(lines, b""), 0
             if not line:
-                raise CitadelleError(CUT)
+                raise CitadelleError(TRUNCATED)
 
 
 def _quote_end(line: bytes, at: int, quote: bytes) -> int:
@@ -154,4 +154,4 @@ def _rows(lines: Iterator[bytes]) -> Iterator[Rows]:
         if (size := size + len(line)) > BLOCK:
             yield Rows(b"".join(taken), len(taken))
             taken, size = [], 0
-    raise CitadelleError(CUT)
+    raise CitadelleError(TRUNCATED)

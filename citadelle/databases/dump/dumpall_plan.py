@@ -22,7 +22,7 @@ from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.validation.catalog_rules import SYSTEM_ROLES
 
-POWERS = ("SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION", "BYPASSRLS")
+PRIVILEGED_ATTRIBUTES = ("SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION", "BYPASSRLS")
 SCRAM = re.compile(r"SCRAM-SHA-256\$\d{1,6}:[\w+/=]+\$[\w+/=]+:[\w+/=]+")
 
 
@@ -41,7 +41,7 @@ class Plan:
         return {
             name: one
             for name, one in self.server.roles.items()
-            if not (load_job.internal(self.settings, name) or name in SYSTEM_ROLES)
+            if not (load_job.is_internal_role(self.settings, name) or name in SYSTEM_ROLES)
         }
 
     def owner(self, one: Survey) -> str:
@@ -50,7 +50,9 @@ class Plan:
         if one.owners - candidates:  # the owner gets what the superuser had
             candidates &= {one.owner, one.name}
         free = one.name if one.name not in self.server.roles else f"{one.name}_owner"
-        return role_settings.application(one.inventory, candidates, one.owner, one.name) or free
+        return (
+            role_settings.application_role(one.inventory, candidates, one.owner, one.name) or free
+        )
 
     def databases(self) -> dict[str, dict[str, object]]:
         """Return the databases' entries for databases.yml."""
@@ -118,7 +120,7 @@ class Plan:
         if theirs := sorted(self.server.roles.keys() - self.roles.keys()):
             yield f"rôles {', '.join(theirs)} : ces noms sont au cluster"
         for name, one in self.roles.items():
-            lost = [power for power in POWERS if power in one.attributes]
+            lost = [power for power in PRIVILEGED_ATTRIBUTES if power in one.attributes]
             lost += [f"membre de {group}" for group in one.groups if group not in self.roles]
             login = "LOGIN" in one.attributes
             lost += [

@@ -92,7 +92,7 @@ def parts(lines: Iterator[bytes]) -> Iterator[tuple[list[bytes], Lines | None]]:
             continue
         between = []
     if LAST not in map(bytes.rstrip, between):
-        raise CitadelleError(dump_text.CUT)
+        raise CitadelleError(dump_text.TRUNCATED)
     yield between, None
 
 

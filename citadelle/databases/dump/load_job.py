@@ -20,11 +20,11 @@ from citadelle.databases.dump.rewrite import Rewriter, Roles
 from citadelle.databases.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, FILE, Database, Extension
-from citadelle.model.parsing.quoting import identifier, literal, unlisted
+from citadelle.model.parsing.quoting import identifier, literal, parse_list
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
-Tell = Callable[[str], None]
+Report = Callable[[str], None]
 Lines = Generator[bytes, None, None]
 NOT_LOADED = {
     "dblink": "refusée ici, elle connecte n'importe qui n'importe où",
@@ -66,7 +66,7 @@ RELATIONS = """
 SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f');
 """
 # A note lists at most this many objects, since the superuser may own the whole dump.
-NAMED = 20
+MAX_NAMES = 20
 PUBLIC_CLOSED = 15
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
 
@@ -94,7 +94,7 @@ class Outcome:
         )
 
 
-def counted(sql: Iterable[bytes], report: Tell) -> Lines:
+def with_progress(sql: Iterable[bytes], report: Report) -> Lines:
     """Yield lines whose total size is unknown, and report how much has been read."""
     done = due = 0
     for line in sql:
@@ -104,7 +104,7 @@ def counted(sql: Iterable[bytes], report: Tell) -> Lines:
         yield line
 
 
-def internal(s: Settings, role: str) -> bool:
+def is_internal_role(s: Settings, role: str) -> bool:
     """Tell whether a role is PostgreSQL's or the cluster's own."""
     own = (s.postgres_user, s.replicator_user, s.rewind_user, s.pgbouncer_auth_user)
     if role in (one.name for one in s.catalog.roles):
@@ -161,7 +161,7 @@ class LoadJob:
             raise CitadelleError("\n  ".join(("Rien n'est chargé, car il manquerait :", *problems)))
 
     @contextmanager
-    def filled(self, creation: str, lines: Lines, report: Tell) -> Iterator[Outcome]:
+    def loaded_database(self, creation: str, lines: Lines, report: Report) -> Iterator[Outcome]:
         """Create the database ``LOADER`` with ``creation``, load it, and yield the outcome.
 
         The caller renames the database inside the ``with`` block; otherwise it is dropped.
@@ -192,7 +192,7 @@ class LoadJob:
             raise
         loader.clear(self.topology, self.leader)
 
-    def _load_dump(self, rewriter: Rewriter, lines: Lines, report: Tell) -> Outcome:
+    def _load_dump(self, rewriter: Rewriter, lines: Lines, report: Report) -> Outcome:
         def items() -> Iterator[dump_text.Statement | dump_text.Rows]:
             yield from dump_text.read(lines)
             report("index, contraintes et statistiques")
@@ -207,7 +207,7 @@ class LoadJob:
 
     def _load_script(self, roles: Roles, lines: Lines) -> Outcome:
         start = [
-            roles.becoming(),
+            roles.set_role_sql(),
             *(role_settings.assignment(*one) for one in self.target.settings),
         ]
         sql = chain(["\n".join([*start, ""]).encode()], lines, [SCRIPT_END])
@@ -226,10 +226,14 @@ class LoadJob:
         found, s = self.survey, self.topology.settings
         if self.trusted or self.family:
             return found.owner if self.trusted else self.target.owner
-        roles = {role for role in {found.owner, *found.owners} if role and not internal(s, role)}
+        roles = {
+            role for role in {found.owner, *found.owners} if role and not is_internal_role(s, role)
+        }
         # In a dump made with --no-owner, a schema named after the database identifies the role.
         roles = roles or {found.name} - {""}
-        return role_settings.application(found.inventory, roles, self.target.owner, found.owner)
+        return role_settings.application_role(
+            found.inventory, roles, self.target.owner, found.owner
+        )
 
     def _settings_sql(self, roles: Roles) -> str:
         if self.same_roles:
@@ -237,13 +241,17 @@ class LoadJob:
         source, known = self.survey.inventory, dict(self.target.settings)
         others = source.settings.keys() & {*roles.new, *self.family}
         homes = sorted(role for role in self.survey.owners if f"SCHEMA {role}" in source.objects)
-        path = unlisted(source.settings_of(self._former_role).get("search_path", ""))
+        path = parse_list(source.settings_of(self._former_role).get("search_path", ""))
         if homes := [
             role for role in homes if role not in (self._former_role, *self.family, *path)
         ]:
             self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
-        sql = "".join(role_settings.given(role, LOADER, source.settings[role]) for role in others)
-        return sql + role_settings.carried(source, self._former_role, roles.owner, LOADER, known)
+        sql = "".join(
+            role_settings.apply_sql(role, LOADER, source.settings[role]) for role in others
+        )
+        return sql + role_settings.carry_over_sql(
+            source, self._former_role, roles.owner, LOADER, known
+        )
 
     def _differences(self, rewriter: Rewriter) -> Iterator[str]:
         """Compare the schema dumps of source and result; `_verify` has counted the rows."""
@@ -253,13 +261,13 @@ class LoadJob:
             rewriter.roles,
         )
         # The declared settings are applied later, once the database has its final name.
-        later = role_settings.parsed([f"{name}={value}" for name, value in self.target.settings])
+        later = role_settings.parse([f"{name}={value}" for name, value in self.target.settings])
         result.settings.setdefault(comparison.EVERYBODY, {}).update(later)
         ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
         yield from comparison.differences(
             self.survey.inventory, result, (self._former_role, roles.owner), ours
         )
-        yield from comparison.collations(self.survey.collations, rewriter.encoding)
+        yield from comparison.collation_differences(self.survey.collations, rewriter.encoding)
         if not self.trusted:
             own = (f" TO {self._former_role};", f" TO {identifier(self._former_role)};")
             yield from (
@@ -270,11 +278,11 @@ class LoadJob:
 
     def _roles(self) -> Roles:
         s, found, owner = self.topology.settings, self.survey, self.target.owner
-        there = declared.look(self.topology, self.leader).roles
-        if internal(s, owner) or there.get(owner):
+        there = declared.observe(self.topology, self.leader).roles
+        if is_internal_role(s, owner) or there.get(owner):
             raise CitadelleError(f"« {owner} » est un rôle du cluster : prenez un autre nom.")
         named = {*found.owners, *found.actors, *found.grantees} - {owner}
-        ours = {role for role in named if internal(s, role) or there.get(role)}
+        ours = {role for role in named if is_internal_role(s, role) or there.get(role)}
         barred = ours if self.same_roles else ours | (named & there.keys()) - {*self.family}
         merged = barred & found.owners | ours & {"postgres", s.postgres_user, "pg_database_owner"}
         ignored = (
@@ -340,7 +348,7 @@ class LoadJob:
         roles = rewriter.roles
         self.sql("\n".join(rewriter.later))
         if given := rewriter.given:
-            shown = given if self.same_roles else given[:NAMED]
+            shown = given if self.same_roles else given[:MAX_NAMES]
             more = f"… ({len(given)} en tout)" if shown != given else "."
             self.notes.append(
                 f"Ce qui était à un rôle du cluster est à {roles.owner} : {', '.join(shown)}{more}"

@@ -27,7 +27,7 @@ CREATORS = "citadelle_load_owners"
 # The empty database that a loaded one has replaced.
 REPLACED = "citadelle_load_replaced"
 # The role comment that identifies a role as created for a dump.
-BROUGHT = "Citadelle : venu avec un pg_dump"
+DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 NOBODY = 65534
 UNLIMITED = {
     "statement_timeout": 0,
@@ -42,16 +42,16 @@ PSQL = 'read -r PGPASSWORD; export PGPASSWORD; exec psql -X -v ON_ERROR_STOP=1 -
 # PostgreSQL only warns of a GRANT or a REVOKE that does nothing.
 UNGRANTED = ("WARNING:  no privileges", "WARNING:  not all privileges")
 LAST = b"RESET ROLE;\nSET client_min_messages = error;\nANALYZE;\n"
-ENDED = f"""
+TERMINATE_SESSIONS = f"""
 SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{LOADER}';
 """  # noqa: S608  # ours
-CLEARED = f"""
+CLEANUP = f"""
 DROP DATABASE IF EXISTS {LOADER} WITH (FORCE);
 DROP DATABASE IF EXISTS {REPLACED} WITH (FORCE);
-{ENDED}
+{TERMINATE_SESSIONS}
 DROP ROLE IF EXISTS {LOADER}, {CREATORS};
 SELECT format('DROP ROLE %I', rolname) FROM pg_roles r
-WHERE shobj_description(oid, 'pg_authid') = '{BROUGHT}' AND NOT rolcanlogin
+WHERE shobj_description(oid, 'pg_authid') = '{DUMP_ROLE_COMMENT}' AND NOT rolcanlogin
 AND rolname <> ALL (ARRAY[{{}}]::name[])
 AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) \\gexec
 """  # noqa: S608  # ours
@@ -60,7 +60,7 @@ AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) \\gexec
 def clear(topology: Topology, leader: str) -> None:
     """Remove the leftovers of a load, even a killed one, and the unused roles created for dumps."""
     declared = ", ".join(literal(role.name) for role in topology.settings.catalog.roles)
-    run_sql(topology, leader, CLEARED.format(declared), seconds=CHECKPOINT_SECONDS)
+    run_sql(topology, leader, CLEANUP.format(declared), seconds=CHECKPOINT_SECONDS)
 
 
 def confined(topology: Topology, leader: str, network: str = "none", *mounts: Mount) -> Confined:
@@ -74,7 +74,7 @@ def confined(topology: Topology, leader: str, network: str = "none", *mounts: Mo
 def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
     """Create the roles that a dump needs, without LOGIN."""
     sql = "".join(
-        f"CREATE ROLE {name}; COMMENT ON ROLE {name} IS '{BROUGHT}';\n"
+        f"CREATE ROLE {name}; COMMENT ON ROLE {name} IS '{DUMP_ROLE_COMMENT}';\n"
         for name in map(identifier, sorted(roles.new))
     )
     run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
@@ -98,10 +98,10 @@ def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> 
         if any(warning in message for warning in UNGRANTED):
             ungranted.append(message)
 
-    container = confined(topology, leader, f"container:{namespace.holder(topology, leader)}")
+    container = confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
     argv, line = container.command("sh", "-c", PSQL, "sh", dsn, stdin=True), b""
     try:
-        with pipes.through("Le chargement", argv, feed, on_message) as lines:
+        with pipes.pipe_through("Le chargement", argv, feed, on_message) as lines:
             for line in lines:
                 rows += int(line[5:]) if line[:5] == b"COPY " and line[5:-1].isdigit() else 0
     except CitadelleError as error:
@@ -120,7 +120,7 @@ def _create_loader(topology: Topology, leader: str, roles: Roles) -> str:
     password = secrets.token_hex(32)
     owners = ", ".join(map(identifier, sorted({roles.owner, *roles.kept})))
     settings = "".join(f"ALTER ROLE {LOADER} SET {k} = {v};\n" for k, v in UNLIMITED.items())
-    sql = f"""{accounts.UNSEEN}
+    sql = f"""{accounts.HIDE_FROM_LOGS}
 BEGIN;
 CREATE ROLE {LOADER} LOGIN PASSWORD '{accounts.verifier(LOADER, password)}' IN ROLE {owners};
 SELECT format('ALTER ROLE {LOADER} VALID UNTIL %L', now() + interval '10 min') \\gexec
@@ -138,7 +138,7 @@ COMMIT;
 
 
 def _drop_loader(topology: Topology, leader: str, roles: Roles) -> None:
-    sql = f"""{ENDED}
+    sql = f"""{TERMINATE_SESSIONS}
 REASSIGN OWNED BY {LOADER} TO {identifier(roles.owner)};
 DROP OWNED BY {LOADER};
 DROP OWNED BY {CREATORS};

@@ -16,7 +16,7 @@ from citadelle.databases import comparison, declared, extensions, role_settings
 from citadelle.databases.dump import dump_survey, transfer
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Statement
-from citadelle.databases.dump.load_job import NOT_LOADED, Lines, LoadJob, Outcome, Tell
+from citadelle.databases.dump.load_job import NOT_LOADED, Lines, LoadJob, Outcome, Report
 from citadelle.databases.dump.loader import LOADER, REPLACED
 from citadelle.databases.source import Source
 from citadelle.deploy import render
@@ -24,7 +24,7 @@ from citadelle.model import catalog_edit
 from citadelle.model.catalog import FILE, Database
 from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
-from citadelle.model.parsing.variables import READER
+from citadelle.model.parsing.variables import READER_SUFFIX
 from citadelle.model.topology import Topology
 
 # Selects a few objects of a database, ignoring its extensions and what databases.yml creates; then
@@ -87,7 +87,7 @@ def _locale(options: Mapping[str, str]) -> dict[str, str]:
     collate, letters = options.get("LC_COLLATE", both), options.get("LC_CTYPE", both)
     if encoding == "SQL_ASCII" or not collate:
         return {"locale": "C"} if encoding == "SQL_ASCII" else {}
-    ctype = locales.libc(letters, encoding) or locales.letters(encoding)
+    ctype = locales.libc(letters, encoding) or locales.default_ctype(encoding)
     own, other = (
         locales.libc(collate, encoding),
         options.get("ICU_LOCALE", options.get("BUILTIN_LOCALE")),
@@ -95,34 +95,36 @@ def _locale(options: Mapping[str, str]) -> dict[str, str]:
     if own and not other and (own != ctype or own not in ("C", "C.UTF-8")):
         return {"lc_collate": own} | ({"lc_ctype": ctype} if ctype != own else {})
     locale = (other or own or locales.icu(collate)).removesuffix("@euro")
-    usual = "C" if locale == "C" else locales.letters(encoding)
+    usual = "C" if locale == "C" else locales.default_ctype(encoding)
     return {"locale": locale} | ({"lc_ctype": ctype} if ctype != usual else {})
 
 
 def _creation_sql(topology: Topology, leader: str, target: Database) -> str:
     """Return SQL that creates the temporary database, like the one it will replace, if any."""
-    if target.name in declared.look(topology, leader).databases:
+    if target.name in declared.observe(topology, leader).databases:
         return Source.node(topology, leader, target.name).ask(transfer.CREATION)
-    return declared.creation(topology.settings, replace(target, name=LOADER))
+    return declared.creation_sql(topology.settings, replace(target, name=LOADER))
 
 
-def announced(topology: Topology, leader: str, target: Database, survey: Survey) -> Iterator[str]:
+def locale_warnings(
+    topology: Topology, leader: str, target: Database, survey: Survey
+) -> Iterator[str]:
     """Yield how the encoding and the locales will differ from the source's."""
     here = dump_survey.options(Statement(_creation_sql(topology, leader, target)))
-    yield from comparison.substitutions(survey.inventory.options, here)
-    yield from comparison.collations(survey.collations, here["ENCODING"])
+    yield from comparison.locale_differences(survey.inventory.options, here)
+    yield from comparison.collation_differences(survey.collations, here["ENCODING"])
 
 
-def load(job: LoadJob, sql: Lines, report: Tell) -> Outcome:
+def load(job: LoadJob, sql: Lines, report: Report) -> Outcome:
     """Create a database from a dump; an existing empty database is replaced at the end.
 
     Raises:
         CitadelleError: when anything would be missing; nothing has changed then.
     """
     topology, leader, target, survey = job.topology, job.leader, job.target, job.survey
-    transfer.require_room(topology, survey.size)
+    transfer.require_free_space(topology, survey.size)
     creation = _creation_sql(topology, leader, target)
-    if target.name in declared.look(topology, leader).databases:
+    if target.name in declared.observe(topology, leader).databases:
         # Also install the empty database's extensions; the dump's order and schemas come first.
         there = extensions.installed(topology, leader, target.name)
         # These are recreated from databases.yml once the database has its final name.
@@ -130,12 +132,12 @@ def load(job: LoadJob, sql: Lines, report: Tell) -> Outcome:
         there = {name: schema for name, schema in there.items() if name not in later}
         job.survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
         empty = Source.node(topology, leader, target.name)
-        job.entry = lambda: transfer.entry(empty, declared.look(topology, leader).roles)
-        with job.filled(creation, sql, report) as outcome:
+        job.entry = lambda: transfer.access_sql(empty, declared.observe(topology, leader).roles)
+        with job.loaded_database(creation, sql, report) as outcome:
             _enable_audit(job)
             _replace(job)
         return outcome
-    with job.filled(creation, sql, report) as outcome:
+    with job.loaded_database(creation, sql, report) as outcome:
         _enable_audit(job)
         job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
@@ -151,9 +153,9 @@ def _enable_audit(job: LoadJob) -> None:
 def _replace(job: LoadJob) -> None:
     """Swap the loaded database with the empty one, blocking writes after the last check."""
     topology, leader, one = job.topology, job.leader, job.target
-    name, reader = identifier(one.name), suffixed(one.owner, READER)
+    name, reader = identifier(one.name), suffixed(one.owner, READER_SUFFIX)
     if f" TO {identifier(reader)};" in job.entry():
-        job.sql(declared.rights(one.owner, reader, writes=False))
+        job.sql(declared.grants_sql(one.owner, reader, writes=False))
     sessions = f"pg_stat_activity WHERE datname = {literal(one.name)}"
     ended = f"SELECT pg_terminate_backend(pid, 60000) FROM {sessions};\n"  # noqa: S608  # a literal
     try:

@@ -24,7 +24,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import jobs, pipes
 from citadelle.clients.confined import Volume
 from citadelle.databases.dump import charset, dump_text, dumpall_text, loader
-from citadelle.databases.dump.load_job import Lines, Tell, counted
+from citadelle.databases.dump.load_job import Lines, Report, with_progress
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
@@ -48,12 +48,14 @@ class _ProgressFile(io.FileIO):
 
 
 class _Progress:
-    def __init__(self, total: int, report: Tell) -> None:
+    def __init__(self, total: int, report: Report) -> None:
         self.total, self.report, self.done, self.began = total, report, 0, time.monotonic()
 
     def add(self, size: int) -> None:
         self.done += size
-        self.report(jobs.shown(self.done, self.total, self.done, time.monotonic() - self.began))
+        self.report(
+            jobs.format_progress(self.done, self.total, self.done, time.monotonic() - self.began)
+        )
 
     def open(self, path: Path) -> io.BufferedReader:
         return io.BufferedReader(_ProgressFile(path, self), jobs.MEBI)
@@ -80,7 +82,7 @@ def kind(path: Path, *, script: bool = False) -> Kind:
     with _opened(path) as file:
         if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
             return Kind.DUMP
-        sql = map(bytes.rstrip, charset.lines(file, console(path)))
+        sql = map(bytes.rstrip, charset.text_lines(file, misread_code_page(path)))
         if dumpall_text.FIRST in (head := [*islice(sql, HEAD_LINES)]):
             return Kind.DUMPALL
         if not any(head) or b"\0" in b"".join(head):
@@ -97,20 +99,20 @@ def kind(path: Path, *, script: bool = False) -> Kind:
 
 
 @cache
-def console(path: Path) -> str:
+def misread_code_page(path: Path) -> str:
     """Return the code page in which PowerShell misread a file, if it did."""
     if path.is_dir():
         return ""
     with _opened(path) as file:
-        return charset.console(file) if charset.marked(file) else ""
+        return charset.detect_code_page(file) if charset.bom_codec(file) else ""
 
 
-def lines(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
+def lines(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
     """Yield the SQL lines of a dump file or directory."""
     return (_directory if path.is_dir() else _file)(topology, leader, path, report)
 
 
-def _directory(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
+def _directory(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
     members = sorted(one for one in path.iterdir() if one.is_file())
     progress = _Progress(sum(one.stat().st_size for one in members), report)
 
@@ -124,24 +126,24 @@ def _directory(topology: Topology, leader: str, path: Path, report: Tell) -> Lin
 
     container = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
     argv = container.command("sh", "-c", UNPACKED, stdin=True)
-    with pipes.through("pg_restore", argv, feed) as sql:
-        yield from counted(sql, report)
+    with pipes.pipe_through("pg_restore", argv, feed) as sql:
+        yield from with_progress(sql, report)
 
 
-def _file(topology: Topology, leader: str, path: Path, report: Tell) -> Lines:
+def _file(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
     with _opened(path, report) as file:
         start = file.peek(len(CONTENTS))
         if not start.startswith((CUSTOM, CONTENTS.encode())):
-            yield from charset.lines(file, console(path))
+            yield from charset.text_lines(file, misread_code_page(path))
             return
         script = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
         argv = loader.confined(topology, leader).command("sh", "-c", script, stdin=True)
-        with pipes.through("pg_restore", argv, lambda to: shutil.copyfileobj(file, to)) as sql:
+        with pipes.pipe_through("pg_restore", argv, lambda to: shutil.copyfileobj(file, to)) as sql:
             yield from sql
 
 
 @contextmanager
-def _opened(path: Path, report: Tell = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
+def _opened(path: Path, report: Report = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
     with _Progress(path.stat().st_size, report).open(path) as file:
         if not file.peek(len(GZIP)).startswith(GZIP):
             yield file

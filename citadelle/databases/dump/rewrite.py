@@ -70,7 +70,7 @@ class Roles:
             return self.named(role)
         return identifier(self.cluster.get(role, role))
 
-    def becoming(self, role: str = "") -> str:
+    def set_role_sql(self, role: str = "") -> str:
         """Return SQL that switches the session to a role, or by default to its initial role."""
         if role in self.kept:
             return f"SET ROLE {identifier(role)};"
@@ -102,7 +102,7 @@ class Rewriter:
 
     def sql(self, items: Iterable[Statement | Rows]) -> Iterator[bytes]:
         """Yield the SQL to send to psql."""
-        yield f"{self.roles.becoming()}\n".encode()
+        yield f"{self.roles.set_role_sql()}\n".encode()
         for item in items:
             if isinstance(item, Rows):
                 self.rows += item.count
@@ -140,9 +140,9 @@ class Rewriter:
 
     def _with_roles(self, one: Statement) -> str:
         if one.match("RESET SESSION AUTHORIZATION;|SET SESSION AUTHORIZATION DEFAULT;"):
-            return self.roles.becoming()
+            return self.roles.set_role_sql()
         if found := one.match(dump_survey.ACTOR):
-            return self.roles.becoming(one.name(found))
+            return self.roles.set_role_sql(one.name(found))
         if found := one.match(dump_survey.MAPPING):
             return self._mapping(one, found)
         if found := one.match(dump_survey.POLICY):
@@ -173,7 +173,7 @@ class Rewriter:
             self.notes[f"Correspondance (USER MAPPING) de {role} non reprise."] = None
             return ""
         own = one.replaced(found, 1, roles.named(role)).text
-        return f"{roles.becoming(role)}\n{own}\n{roles.becoming()}"
+        return f"{roles.set_role_sql(role)}\n{own}\n{roles.set_role_sql()}"
 
     def _policy(self, one: Statement, found: re.Match[str]) -> str:
         roles, restrictive = self.roles, " AS RESTRICTIVE " in found[0]
@@ -184,7 +184,7 @@ class Rewriter:
 
     def _needless(self, one: Statement) -> bool:
         if one.match(f"{dump_survey.DATABASE}|{dump_survey.RESTRICT}") or re.match(
-            dump_survey.TRAIL, one.text
+            dump_survey.AUDIT_TRIGGER, one.text
         ):
             return True
         if one.text.startswith(CREATED_ROLE):

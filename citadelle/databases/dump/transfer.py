@@ -13,7 +13,7 @@ from citadelle.clients.jobs import MEBI
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import declared, role_settings
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.load_job import LoadJob, Outcome, Tell, counted
+from citadelle.databases.dump.load_job import LoadJob, Outcome, Report, with_progress
 from citadelle.databases.dump.loader import LOADER
 from citadelle.databases.source import Source
 from citadelle.model.catalog import Database
@@ -39,7 +39,7 @@ FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
 WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
 """
 # Selects the privileges on the database and its settings; a NULL role means every role.
-ENTRY = """
+ACCESS = """
 SELECT json_build_array(
   ARRAY(SELECT json_build_array(rolname, privilege_type) FROM aclexplode(datacl)
     JOIN pg_roles r ON r.oid = grantee WHERE NOT rolsuper),
@@ -48,14 +48,14 @@ SELECT json_build_array(
 FROM pg_database d WHERE datname = current_database();
 """
 # A load needs twice the size of its data: once for the data, and once for the WAL.
-ROOM = 2
+SPACE_FACTOR = 2
 
 
 def copy(
     cluster: Cluster,
     source: Source,
     target: Database,
-    report: Tell,
+    report: Report,
     *,
     apart_from: Sequence[str] | None = None,
     command: str = "",
@@ -74,9 +74,9 @@ def copy(
         CitadelleError: when anything would be missing; the database is not created then.
     """
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    if target.name in declared.look(topology, leader).databases:
+    if target.name in declared.observe(topology, leader).databases:
         raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
-    require_room(topology, int(source.ask("SELECT pg_database_size(current_database());")))
+    require_free_space(topology, int(source.ask("SELECT pg_database_size(current_database());")))
     report("lecture des définitions")
     others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
     survey = Survey.read(chain(others, source.dump("--schema-only", "--create")))
@@ -84,22 +84,24 @@ def copy(
     for base, setconfig in json.loads(source.ask(role_settings.OF_ROLE.format(literal(former)))):
         if apart_from and base is None:
             settings = survey.inventory.settings
-            settings[former] = role_settings.parsed(setconfig) | settings.get(former, {})
+            settings[former] = role_settings.parse(setconfig) | settings.get(former, {})
     same = apart_from is None
     job = LoadJob(
         topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
     )
     job.command = command
     if same:
-        job.entry = lambda: entry(source, declared.look(topology, leader).roles)
-    with job.filled(source.ask(CREATION), counted(source.dump(), report), report) as outcome:
+        job.entry = lambda: access_sql(source, declared.observe(topology, leader).roles)
+    with job.loaded_database(
+        source.ask(CREATION), with_progress(source.dump(), report), report
+    ) as outcome:
         job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
 
 
-def entry(source: Source, roles: Collection[str]) -> str:
+def access_sql(source: Source, roles: Collection[str]) -> str:
     """Return SQL that copies a database's grants and settings, for these roles, to ``LOADER``."""
-    rights, settings = json.loads(source.ask(ENTRY))
+    rights, settings = json.loads(source.ask(ACCESS))
     sql = "".join(
         f"GRANT {right} ON DATABASE {LOADER} TO {identifier(role)};\n"
         for role, right in rights
@@ -113,7 +115,7 @@ def entry(source: Source, roles: Collection[str]) -> str:
     return sql
 
 
-def require_room(topology: Topology, size: int) -> None:
+def require_free_space(topology: Topology, size: int) -> None:
     """Raise CitadelleError unless each reachable node has space for a database of this size."""
     free: dict[str, int] = {}
     for node in topology.pg:
@@ -126,7 +128,7 @@ def require_room(topology: Topology, size: int) -> None:
     for node, available in free.items():
         # Nodes of one machine may share a disk.
         sharing = sum(topology.machine(other) == topology.machine(node) for other in free)
-        if (needed := ROOM * size * sharing) > available:
+        if (needed := SPACE_FACTOR * size * sharing) > available:
             raise CitadelleError(
                 f"Pas assez de place sur {node} : {count(available / MEBI)} Mio libres, "
                 f"{count(needed / MEBI)} Mio nécessaires. Rien n'a été touché."

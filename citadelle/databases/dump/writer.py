@@ -15,9 +15,9 @@ from citadelle.base.numbers import size
 from citadelle.databases.dump import dump_survey, dump_text, load_job
 from citadelle.databases.dump.dump_text import NAME, Rows, Statement
 from citadelle.databases.source import Source
-from citadelle.model.catalog import SHARED, Database
+from citadelle.model.catalog import GROUP_PROFILES, Database
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
-from citadelle.model.parsing.variables import READER, SECOND
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
 
 ARCHIVES = (".dump", ".backup", ".tar", ".custom", ".pgdump")
@@ -51,7 +51,7 @@ class Dump:
     create: bool
     rows: int = 0
 
-    def write(self, path: Path, report: load_job.Tell) -> None:
+    def write(self, path: Path, report: load_job.Report) -> None:
         """Write the file with mode 0600; it gets its final name once complete and synced."""
         partial, done = path.with_name(f"{path.name}.partial"), 0
         partial.unlink(missing_ok=True)
@@ -91,7 +91,7 @@ class Dump:
         if found := one.match(f"ALTER DATABASE {NAME} OWNER TO ({NAME});"):
             one = one.replaced(found, 1, identifier(self.database.owner))
         roles = {one.name(found) for found in map(one.match, NAMING) if found}
-        if re.match(dump_survey.TRAIL, one.text) or any(map(self._is_internal, roles)):
+        if re.match(dump_survey.AUDIT_TRIGGER, one.text) or any(map(self._is_internal, roles)):
             return ""
         for found in filter(None, map(one.match, (dump_survey.POLICY, dump_survey.ACTOR))):
             roles.update(one.names(found))
@@ -103,11 +103,13 @@ class Dump:
     def _is_internal(self, role: str) -> bool:
         own = self.database
         derived = (
-            *map(own.holder, SHARED),
-            suffixed(own.owner, READER),
-            suffixed(own.owner, SECOND),
+            *map(own.group_role, GROUP_PROFILES),
+            suffixed(own.owner, READER_SUFFIX),
+            suffixed(own.owner, SECOND_SUFFIX),
         )
-        return role in derived or (load_job.internal(self.settings, role) and role[:3] != "pg_")
+        return role in derived or (
+            load_job.is_internal_role(self.settings, role) and role[:3] != "pg_"
+        )
 
     def _server(self, one: Statement) -> str:
         """Return a statement's text; a foreign server loses the relay that the pods go through."""

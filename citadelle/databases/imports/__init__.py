@@ -26,29 +26,29 @@ from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, role_settings
 from citadelle.databases.comparison import Inventory
 from citadelle.databases.imports import import_comparison
-from citadelle.model.catalog import DBA, SHARED
+from citadelle.model.catalog import DBA, GROUP_PROFILES
 from citadelle.model.cluster import Cluster
 
 # The name of the role and publication that docs/exemples/ancien_serveur.sql creates at the source.
-THERE = "citadelle"
+ACCOUNT = "citadelle"
 SUBSCRIPTION = "citadelle_import"
 # Keeps the password out of pg_stat_activity, the statement statistics and the audit trail.
-SILENT = """
+HIDE_FROM_LOGS = """
 SET track_activities = off; SET pg_stat_statements.track = 'none'; SET pgaudit.log = 'none';
 SET log_min_duration_statement = -1;
 """
 # How long the start of the copy waits for the transactions that are open at the source.
 BEGIN_SECONDS = 300
 # Polling intervals: for the table copy, then for the last writes, while the application waits.
-LOOK_SECONDS, SOON_SECONDS = 2.0, 0.1
+COPY_POLL_SECONDS, CUTOVER_POLL_SECONDS = 2.0, 0.1
 # How far back the log is searched for an error; PostgreSQL retries every five seconds.
-REFUSAL_SECONDS = 30
+ERROR_LOG_SECONDS = 30
 
 OWN = f"""
 FROM pg_catalog.pg_subscription s JOIN pg_catalog.pg_database d ON d.oid = s.subdbid
 WHERE s.subname = '{SUBSCRIPTION}' AND d.datname = pg_catalog.current_database()
 """
-KNOWN = f"SELECT s.subconninfo AS source {OWN}"
+STORED_DSN = f"SELECT s.subconninfo AS source {OWN}"
 # Double quotes are doubled, because `\connect` strips them from its argument as from a name.
 CONNECT = r"""
 SELECT '"' || replace(:'source', '"', '""') || '"' AS source \gset
@@ -74,7 +74,7 @@ UNION ALL SELECT 'tables' WHERE EXISTS (
       WHEN 'S' THEN NOT pg_catalog.has_sequence_privilege(c.oid, 'SELECT')
       WHEN 'r' THEN NOT EXISTS (
         SELECT FROM pg_catalog.pg_publication_tables p
-        WHERE (p.pubname, p.schemaname, p.tablename) = ('{THERE}', n.nspname, c.relname))
+        WHERE (p.pubname, p.schemaname, p.tablename) = ('{ACCOUNT}', n.nspname, c.relname))
       ELSE false END)
 UNION ALL SELECT 'objets' WHERE EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata);
 """  # noqa: S608  # ours
@@ -85,7 +85,7 @@ REMEDIES = {
 }
 TABLES = f"""
 SELECT pg_catalog.to_json(pg_catalog.format('%I.%I', schemaname, tablename))
-FROM pg_catalog.pg_publication_tables WHERE pubname = '{THERE}';
+FROM pg_catalog.pg_publication_tables WHERE pubname = '{ACCOUNT}';
 """  # noqa: S608  # ours
 # Finds the tables that are missing here, or that are not empty and would get duplicate rows.
 MISPLACED = """
@@ -125,7 +125,7 @@ class Import:
 
     def known(self) -> bool:
         """Tell whether the import has begun, that is, whether its subscription exists."""
-        return bool(self._here(f"{KNOWN};"))
+        return bool(self._here(f"{STORED_DSN};"))
 
     def begin(
         self, name: str, password: str, warn: Callable[[Iterable[str]], None] = lambda _: None
@@ -141,7 +141,7 @@ class Import:
             hostaddr=str(self.cluster.topology.address("import", "pg")),
             port=s.import_port,
             dbname=name,
-            user=THERE,
+            user=ACCOUNT,
             password=password,
             connect_timeout=10,
             # Channel binding authenticates the server: an interceptor lacks the password (RFC 5802,
@@ -158,43 +158,45 @@ class Import:
                 + (f", et {quantity(len(found) - 1, 'autre')}." if len(found) > 1 else ".")
             )
         one, (before, former, _) = s.catalog.database(self.database), self._inspect_source(source)
-        here = import_comparison.look(self._here, one.owner)[0]
-        warn(comparison.substitutions(before.options, here.options))
-        self._here(role_settings.carried(before, former, one.owner, one.name, dict(one.settings)))
+        here = import_comparison.read_inventory(self._here, one.owner)[0]
+        warn(comparison.locale_differences(before.options, here.options))
+        self._here(
+            role_settings.carry_over_sql(before, former, one.owner, one.name, dict(one.settings))
+        )
         # With synchronous_commit, whatever is confirmed to the source is also on the failover
         # candidate. The source never sends a confirmed change again.
         self._here(
-            f"{SILENT} SET statement_timeout = '{BEGIN_SECONDS}s';\n"
-            f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION {_literal(dsn)} PUBLICATION {THERE} "
+            f"{HIDE_FROM_LOGS} SET statement_timeout = '{BEGIN_SECONDS}s';\n"
+            f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION {_literal(dsn)} PUBLICATION {ACCOUNT} "
             f"WITH (synchronous_commit = on, slot_name = '{self._slot}');",
             seconds=BEGIN_SECONDS + 10,
         )
 
-    def _inspect_source(self, dsn_query: str = KNOWN) -> tuple[Inventory, str, list[str]]:
+    def _inspect_source(self, dsn_query: str = STORED_DSN) -> tuple[Inventory, str, list[str]]:
         """Return the source's inventory, its application role and its unreplicated relations."""
         role = self.cluster.settings.databases[self.database]
-        found, owner, empty = import_comparison.look(
+        found, owner, empty = import_comparison.read_inventory(
             partial(self._there, dsn_query=dsn_query), role
         )
         roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
         roles |= {role} & found.settings.keys()
-        return found, role_settings.application(found, roles, role, owner), empty
+        return found, role_settings.application_role(found, roles, role, owner), empty
 
     def differences(self, *, rows: bool = False) -> list[str]:
         """Return the differences from the source; pass ``rows`` once writes have stopped."""
         one = self.cluster.settings.catalog.database(self.database)
         (before, former, empty), here = (
             self._inspect_source(),
-            import_comparison.look(self._here, one.owner)[0],
+            import_comparison.read_inventory(self._here, one.owner)[0],
         )
         notes = [f"Contenu non copié : {', '.join(empty)}."] if empty else []
         if rows:
-            before.rows = import_comparison.rows_there(self._there, THERE)
-            here.rows = import_comparison.rows_here(self._here, before.rows)
+            before.rows = import_comparison.count_source_rows(self._there, ACCOUNT)
+            here.rows = import_comparison.count_target_rows(self._here, before.rows)
         if uncounted := self._state()[0] - len(before.rows):
             why = "trop grandes" if rows else "--finish les compte"
             notes.append(f"Lignes non comptées ({why}) : {quantity(uncounted, 'table')}.")
-        ours = (THERE, "citadelle_audit", DBA, *map(one.holder, SHARED))
+        ours = (ACCOUNT, "citadelle_audit", DBA, *map(one.group_role, GROUP_PROFILES))
         return [*comparison.differences(before, here, (former, one.owner), ours), *notes]
 
     def follow(self, report: Callable[[str], None]) -> None:
@@ -221,7 +223,7 @@ class Import:
                     return
             report(f"{ready} sur {quantity(tables, 'table')}")
             # PostgreSQL does not signal the end of the copy, so this polls.
-            time.sleep(LOOK_SECONDS if ready < tables else SOON_SECONDS)
+            time.sleep(COPY_POLL_SECONDS if ready < tables else CUTOVER_POLL_SECONDS)
 
     def finish(self, report: Callable[[str], None]) -> list[str]:
         """Cut over: take the last writes and the sequences, unsubscribe, return `differences`.
@@ -263,7 +265,7 @@ class Import:
 
         A slot name may contain only lowercase letters, digits and underscores.
         """
-        name = f"{THERE}_{self.database}"
+        name = f"{ACCOUNT}_{self.database}"
         if re.fullmatch(r"[a-z0-9_]{1,63}", name):
             return name
         digest = hashlib.sha256(self.database.encode()).hexdigest()[:8]
@@ -287,12 +289,12 @@ class Import:
     def _last_error(self) -> str:
         """Return the last replication error in the log, without the row data logged with it."""
         log = self.cluster.topology.container(f"{self.leader}-log")
-        lines = engine.logs(log, f"{REFUSAL_SECONDS}s").splitlines()
+        lines = engine.logs(log, f"{ERROR_LOG_SECONDS}s").splitlines()
         entries = [json.loads(line) for line in lines if '"logical replication' in line]
         reasons = [entry["message"] for entry in entries if entry["error_severity"] == "ERROR"]
         return reasons[-1] if reasons else f"voir « invoke logs --node {self.leader} »"
 
-    def _require_ready(self, dsn_query: str = KNOWN) -> None:
+    def _require_ready(self, dsn_query: str = STORED_DSN) -> None:
         if found := self._there(OBSTACLES, dsn_query).split():
             reasons = " ; ".join(REMEDIES.get(word, word) for word in found)
             raise CitadelleError(f"L'ancien serveur n'est pas prêt : {reasons}.")
@@ -309,9 +311,9 @@ class Import:
         topology = self.cluster.topology
         return run_sql(topology, self.leader, text, database=self.database, seconds=seconds).strip()
 
-    def _there(self, text: str, dsn_query: str = KNOWN) -> str:
+    def _there(self, text: str, dsn_query: str = STORED_DSN) -> str:
         """Run SQL on the source server; ``dsn_query`` selects its connection string."""
-        return self._here(f"{SILENT}{dsn_query} \\gset\n{CONNECT}{text}")
+        return self._here(f"{HIDE_FROM_LOGS}{dsn_query} \\gset\n{CONNECT}{text}")
 
 
 def _literal(text: str) -> str:

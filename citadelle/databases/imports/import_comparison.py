@@ -9,7 +9,7 @@ from citadelle.databases import role_settings
 from citadelle.databases.comparison import Inventory
 from citadelle.model.parsing.quoting import literal
 
-Ask = Callable[[str], str]
+RunSql = Callable[[str], str]
 
 # The application waits during the count, so only the smallest tables are counted, up to this total.
 COUNTED_BYTES = 128 * 2**20
@@ -61,7 +61,7 @@ SELECT format('COPY %s TO ''/dev/null''', {}::regclass) AS counting \gset
 PROVIDERS = {"i": "icu", "b": "builtin"}
 
 
-def look(run: Ask, role: str) -> tuple[Inventory, str, list[str]]:
+def read_inventory(run: RunSql, role: str) -> tuple[Inventory, str, list[str]]:
     """Return a database's inventory (no row counts), its owner and its unreplicated relations."""
     output = json.loads(run(CATALOG.format(literal(role))))
     row = output["database"]
@@ -75,16 +75,16 @@ def look(run: Ask, role: str) -> tuple[Inventory, str, list[str]]:
     }
     found = Inventory(options, dict(output["objects"]), {*map(tuple, output["rights"])})
     for name, setconfig in output["settings"]:
-        found.settings.setdefault(name, {}).update(role_settings.parsed(setconfig))
+        found.settings.setdefault(name, {}).update(role_settings.parse(setconfig))
     return found, output["owner"], output["unfollowed"]
 
 
-def rows_there(run: Ask, publication: str) -> dict[str, int]:
+def count_source_rows(run: RunSql, publication: str) -> dict[str, int]:
     """Return the row counts of the smallest published tables at the source."""
     return dict(map(json.loads, run(ROWS_THERE.format(literal(publication))).splitlines()))
 
 
-def rows_here(run: Ask, tables: Iterable[str]) -> dict[str, int]:
+def count_target_rows(run: RunSql, tables: Iterable[str]) -> dict[str, int]:
     """Return the row counts of these tables in the cluster."""
     output = run("".join(ROWS_HERE.format(literal(table)) for table in tables))
     return dict(zip(tables, map(int, output.split()), strict=True))

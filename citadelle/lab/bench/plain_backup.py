@@ -17,13 +17,16 @@ from citadelle.model.topology.disk_layout import WAL, wal
 
 # The image gives this folder to pgBackRest's account.
 SCRATCH = "/var/lib/copies"
-COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
-BACKUP, RESTORE = ("--type=full", "backup"), (f"--pg1-path={SCRATCH}/restored", "restore")
-SECONDS = 24 * 3600
+PLAIN_COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
+PLAIN_BACKUP, PLAIN_RESTORE = (
+    ("--type=full", "backup"),
+    (f"--pg1-path={SCRATCH}/restored", "restore"),
+)
+PLAIN_SECONDS = 24 * 3600
 
 
 @contextmanager
-def prepared(cluster: Cluster) -> Iterator[Callable[..., str]]:
+def plain_pgbackrest(cluster: Cluster) -> Iterator[Callable[..., str]]:
     """Yield a function that runs plain pgBackRest, from the primary's disk to a local folder.
 
     Its repository and the restored files are removed with its container.
@@ -42,10 +45,10 @@ def prepared(cluster: Cluster) -> Iterator[Callable[..., str]]:
         mounts=[*mounts, Tmpfs()],
         environment={"PGHOST": "@citadelle"},
         labels=labels(cluster, copy=""),
-    ).detach(name, "sleep", str(SECONDS))
+    ).detach(name, "sleep", str(PLAIN_SECONDS))
     try:
         engine.execute(name, "sh", "-c", f"cat > {SCRATCH}/pgbackrest.conf", stdin=text.encode())
-        engine.execute(name, *COMMAND, "stanza-create")
-        yield lambda *words: engine.execute(name, *COMMAND, *words, seconds=SECONDS)
+        engine.execute(name, *PLAIN_COMMAND, "stanza-create")
+        yield lambda *words: engine.execute(name, *PLAIN_COMMAND, *words, seconds=PLAIN_SECONDS)
     finally:
         engine.containers.remove(name)

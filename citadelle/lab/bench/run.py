@@ -24,7 +24,7 @@ def usual(
         CitadelleError: when a number makes no sense, there is no primary, or a tool fails.
     """
     leader = _ready(cluster, clients, seconds, rounds)
-    cluster = toolbox.beside(cluster, leader)
+    cluster = toolbox.with_tools_beside(cluster, leader)
     with stage.bare_haproxy(cluster, leader) as plain:
         asked = workloads.usual(cluster.topology, leader, plain, (clients, seconds, rounds))
         parts = cpu.components(cluster.topology, leader) | {cpu.PLAIN: ("bench-haproxy",)}
@@ -34,7 +34,7 @@ def usual(
 def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
     """Measure many clients of the poolers against a few direct connections; see ``usual``."""
     leader = _ready(cluster, workloads.FEW, seconds, rounds)
-    cluster = toolbox.beside(cluster, leader)
+    cluster = toolbox.with_tools_beside(cluster, leader)
     crowd = workloads.many(cluster.topology, leader, (seconds, rounds))
     return crowd, _run(cluster, crowd, cpu.components(cluster.topology, leader))
 
@@ -53,7 +53,7 @@ def _ready(cluster: Cluster, *numbers: int) -> str:
 
 def _run(cluster: Cluster, asked: BenchPlan, parts: dict[str, tuple[str, ...]]) -> list[Measure]:
     steps = Steps()
-    with stage.client(cluster) as client:
+    with stage.client_container(cluster) as client:
         reference = asked.paths[0].target
         with stage.tables(client, reference):
             meter = cpu.Meter(cluster.topology, parts)

@@ -25,9 +25,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import RESTORED
 
-DATA = Workload("données du cluster", "Mo/s")
+CLUSTER_DATA = Workload("données du cluster", "Mo/s")
 BACKUP, RESTORE = Workload("sauvegarde", "Mo/s"), Workload("restauration", "Mo/s")
-MEMORY, WAL = Workload("plus gros processus", "Mio"), Workload("WAL du chargement", "Mo/s")
+MEMORY, WAL_RATE = Workload("plus gros processus", "Mio"), Workload("WAL du chargement", "Mo/s")
 PLAIN, OURS = "pgBackRest seul", "invoke backup"
 POSITION = "SELECT pg_current_wal_lsn() - '0/0'"
 # Autovacuum would rewrite it during one of the measures.
@@ -64,7 +64,7 @@ def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[
     saved = repository.read(pgbackrest.state(cluster.topology)).backups[-1]
     paths = tuple(Path(name, "", 1) for name in (REFERENCE, OURS, RESTORE.name))
     sizes = f"{saved.size / 1e6:.0f} Mo, {saved.stored / 1e6:.0f} au dépôt"
-    workloads = (DATA, BACKUP, RESTORE, MEMORY, WAL)
+    workloads = (CLUSTER_DATA, BACKUP, RESTORE, MEMORY, WAL_RATE)
     measures.sort(key=lambda one: [w.name for w in workloads].index(one.workload))
     return BenchPlan(f"Sauvegarde et restauration ({sizes})", workloads, paths, 0, rounds), measures
 
@@ -74,18 +74,22 @@ def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
     s, container = cluster.settings, cluster.topology.container(replica)
     copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
     base, _ = _timed(lambda: engine.execute(container, *copy, seconds=BASE_SECONDS))
-    with plain_backup.prepared(cluster) as plain:
-        plain_saved, _ = _timed(lambda: plain(*plain_backup.BACKUP))
-        plain_restored, _ = _timed(lambda: plain(*plain_backup.RESTORE))
+    with plain_backup.plain_pgbackrest(cluster) as plain:
+        plain_saved, _ = _timed(lambda: plain(*plain_backup.PLAIN_BACKUP))
+        plain_restored, _ = _timed(lambda: plain(*plain_backup.PLAIN_RESTORE))
     saved, backup = _timed(lambda: backups.take(cluster, "full", lambda _: None))
-    with restore_drill.apart(cluster) as trial:
+    with restore_drill.isolated_copy(cluster) as trial:
         plan, steps = target.plan(trial.source), Steps()
         started, _ = _timed(lambda: trial.start(plan))
         restore = trial.wait(steps)
     # Without the replay of WAL, which the reference does not do.
     restored = started + dict(steps.durations)[RESTORED]
     seconds = (
-        *((DATA, REFERENCE, base), (DATA, OURS, saved), (DATA, RESTORE.name, restored)),
+        *(
+            (CLUSTER_DATA, REFERENCE, base),
+            (CLUSTER_DATA, OURS, saved),
+            (CLUSTER_DATA, RESTORE.name, restored),
+        ),
         *((BACKUP, PLAIN, plain_saved), (BACKUP, OURS, saved)),
         *((RESTORE, PLAIN, plain_restored), (RESTORE, "invoke restore", restored)),
     )
@@ -129,11 +133,11 @@ def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Mea
                 wal = float(connection.execute(POSITION).fetchall()[0][0] - before[0][0]) / 1e6
                 late, _ = _timed(lambda: backups.flush(cluster))
         with steps.step("Réplicas à jour, pages écrites"):
-            if problems := mixed_verdict.replication(cluster):
+            if problems := mixed_verdict.replication_problems(cluster):
                 raise CitadelleError(problems[0])
             postgres.checkpoint(cluster.topology, Patroni(cluster).require_leader())
         took = {"écrit": written, "archivé": written + late}
-        yield [Measure(WAL.name, path, 1, wal / one, None, {}) for path, one in took.items()]
+        yield [Measure(WAL_RATE.name, path, 1, wal / one, None, {}) for path, one in took.items()]
     except psycopg.Error as error:
         raise CitadelleError(f"Table d'essai : {str(error).strip()}") from None
     finally:

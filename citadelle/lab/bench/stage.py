@@ -44,7 +44,7 @@ class Client:
 
 
 @contextmanager
-def client(cluster: Cluster) -> Iterator[Client]:
+def client_container(cluster: Cluster) -> Iterator[Client]:
     """Start the client, and remove it whatever happens."""
     compose.ensure(cluster)
     name = cluster.topology.container("bench")

@@ -79,7 +79,7 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
         Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
     )
     # With more clients than session connections, pgbench would wait for ever.
-    if clients <= pools.session_room(topology).ceiling:
+    if clients <= pools.session_capacity(topology).ceiling:
         target = _target(topology, topology.pgbouncer[:1], s.pgbouncer_port, "_session")
         paths += (Path(SESSION, target, clients),)
     workloads = (SHORT, PREPARED, WRITES, COPY, CONNECTIONS)

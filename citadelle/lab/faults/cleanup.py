@@ -14,7 +14,7 @@ from citadelle.lab.faults.fault import FaultContext
 from citadelle.model.cluster import Cluster
 
 
-def everything(cluster: Cluster) -> list[str]:
+def undo_all(cluster: Cluster) -> list[str]:
     """Heal networks, resume or start containers, rejoin etcd members, and lift disk limits.
 
     It goes on after a failure, and returns the failures in French.
@@ -47,4 +47,4 @@ def _steps(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], F
         context.limited, context.touched = {node}, {node}
         yield stalls.unblock, context
         yield storage.free, context
-    yield pressure.calm, FaultContext(cluster)
+    yield pressure.stop_busy_loops, FaultContext(cluster)

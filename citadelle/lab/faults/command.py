@@ -20,7 +20,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import dr_state
 
 
-def chosen(names: str, *, everything: bool) -> tuple[Fault, ...]:
+def select_faults(names: str, *, everything: bool) -> tuple[Fault, ...]:
     """Return the faults of a comma-separated list, all of them, or the short set.
 
     Raises:
@@ -72,7 +72,7 @@ def play(
 def restore(cluster: Cluster) -> bool:
     """Undo whatever a fault may have left; return whether all of it is undone."""
     dr_state.refuse(cluster.home, "Tout remettre en état")
-    problems = cleanup.everything(cluster)
+    problems = cleanup.undo_all(cluster)
     writer.show_lines(problems)
     if not problems:
         console.print("Plus aucune panne provoquée. « invoke status » dit si le cluster est sain.")

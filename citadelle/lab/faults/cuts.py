@@ -16,7 +16,7 @@ from citadelle.lab.wan.link import Link
 from citadelle.model.topology import Topology
 
 TABLE = "inet citadelle_chaos"
-CLEAR = namespace.cleared(TABLE)
+CLEAR = namespace.drop_table(TABLE)
 # This tc class is distinct from the one that `invoke wan` uses.
 CLASS = "c4a:1"
 # A link between continents.
@@ -91,7 +91,7 @@ def heal(context: FaultContext) -> None:
     """Remove the faults' table, tc class and delay line from every node that may have them."""
     topology, lines = context.cluster.topology, line.nodes(context.cluster, line.CHAOS)
     for node in sorted(context.cut):
-        if namespace.running(namespace.holder(topology, node)):
+        if namespace.running(namespace.owner(topology, node)):
             _nft(context, node, CLEAR + (line.CLEARED if node in lines else ""))
             if node in topology.pg:
                 netem.restore(topology, node, context.image, CLASS)
@@ -99,5 +99,5 @@ def heal(context: FaultContext) -> None:
 
 
 def _nft(context: FaultContext, node: str, text: str) -> None:
-    container = namespace.holder(context.cluster.topology, node)
+    container = namespace.owner(context.cluster.topology, node)
     namespace.run(container, context.image, "nft", "--file", "-", stdin=text)

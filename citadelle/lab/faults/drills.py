@@ -62,12 +62,12 @@ def _cut_link(context: FaultContext) -> None:
 
 def _kill_preferred(context: FaultContext) -> None:
     """Kill the preferred site, and run `dr.promote` with its confirmation answered."""
-    node = takeover_plan.only_node(context.cluster.topology)
+    node = takeover_plan.default_candidate(context.cluster.topology)
     takeover_plan.check_node(context.cluster.topology, node)
     containers.kill(context, *site(context.cluster.topology, remote=False))
     context.mark("dr.promote")
     done = promote.run(context.cluster, Steps(), node, lambda sentence: sentence)
-    known = done.journal
+    known = done.takeover
     if known.since is not None and known.until is not None:
         context.foretold = (known.since, known.until)
     context.notes.append(f"perte annoncée avant : {known.foreseen}")

@@ -19,7 +19,7 @@ HEALTH_SECONDS = 90.0
 REBUILD_SECONDS = 240.0
 # This is longer than a fast failover, so that the standby serves while the fault lasts, and shorter
 # than the lease, so that the old primary resumes with its lease still running.
-SUCCESSION_SECONDS = 8.0
+FAILOVER_HOLD_SECONDS = 8.0
 # The write gap targets for a primary that refuses connections, and for a silent one.
 KILLED_GAP_SECONDS = 2.5
 SILENT_GAP_SECONDS = 4.0

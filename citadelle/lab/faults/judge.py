@@ -65,7 +65,7 @@ class Violation:
         )
 
 
-class Judge:
+class SplitBrainDetector:
     """Detects two primaries from samples that several threads add in any order.
 
     A promotion starts a timeline above all others. So once a server has acknowledged a write on

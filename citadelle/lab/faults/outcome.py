@@ -11,7 +11,7 @@ from typing import Any
 
 from citadelle.base.numbers import decimal, quantity
 from citadelle.lab.faults.fault import Fault
-from citadelle.lab.faults.judge import Answer, Judge
+from citadelle.lab.faults.judge import Answer, SplitBrainDetector
 from citadelle.lab.load.result import MixedReport, Result
 from citadelle.lab.load.verdict import Verdict
 
@@ -99,7 +99,7 @@ class ProbeStats:
     during: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
 
 
-def probe_stats(judge: Judge, during: Counter[tuple[str, Answer]]) -> ProbeStats:
+def probe_stats(judge: SplitBrainDetector, during: Counter[tuple[str, Answer]]) -> ProbeStats:
     """Summarise the detector's findings, and the probes' answers during the fault."""
     examples = tuple(str(violation) for violation in judge.violations)
     probes = sorted({probe for probe, _ in during})

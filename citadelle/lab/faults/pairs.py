@@ -15,10 +15,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
-from citadelle.lab.faults.run import let_pass
+from citadelle.lab.faults.run import wait_for_seconds
 
 # These faults can come second, as they need neither a healthy standby nor the repository.
-SECOND = (
+SECOND_OF_PAIR = (
     *("postgres-tue", "patroni-tue", "pod-tue", "pod-gele", "pod-arrete", "pod-isole"),
     *("primaire-sans-etcd", "etcd-quorum-perdu", "passerelle-tuee"),
 )
@@ -73,7 +73,7 @@ def _first(name: str, title: str, inject: Callable[[FaultContext], None], second
 
 
 # These come first in a pair; the second fault strikes after their ``hold_seconds``.
-FIRST = (
+FIRST_OF_PAIR = (
     _first("roll", "pendant le roll d'un réplica", _roll, 8),
     _first("long-lot", "pendant un lot de cent savepoints", _batch, 10),
     _first("synchrone-tue", "sans réplica synchrone", lambda f: containers.kill(f, f.standby), 5),
@@ -96,7 +96,7 @@ def overlap(first: Fault, second: Fault) -> Fault:
         earlier.notes = context.notes
         undo.callback(first.restore, earlier)
         first.inject(earlier)
-        let_pass(first.hold_seconds, first.title)
+        wait_for_seconds(first.hold_seconds, first.title)
         readiness.wait_primary(context.cluster)
         undo.callback(second.restore, context)
         second.inject(context)

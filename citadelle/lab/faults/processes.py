@@ -19,7 +19,7 @@ from citadelle.machines.data_volumes import PGDATA
 PYTHON = "^/opt/patroni/bin/python3 "
 PATRONI = f"{PYTHON}/opt/patroni/bin/patroni "
 # Images up to 1.1.0 name the package "succession".
-SUCCESSION = rf"{PYTHON}-m \(failover\|succession\)"
+FAILOVER_AGENT = rf"{PYTHON}-m \(failover\|succession\)"
 POSTGRES = r"^\(postgres:\|/usr/lib/postgresql/[0-9]*/bin/postgres \)"
 HAPROXY = "^/usr/sbin/haproxy "
 
@@ -85,9 +85,9 @@ def freeze_patroni(container: str) -> None:
     each(container, PATRONI, "kill", "-STOP")
 
 
-def freeze_succession(container: str) -> None:
+def freeze_failover_agent(container: str) -> None:
     """Send SIGSTOP to the failover agent (docker/failover)."""
-    each(container, SUCCESSION, "kill", "-STOP")
+    each(container, FAILOVER_AGENT, "kill", "-STOP")
 
 
 def thaw(container: str) -> None:

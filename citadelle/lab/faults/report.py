@@ -16,7 +16,7 @@ from citadelle.base.progress import console
 from citadelle.lab.faults.catalogue import FAULTS, SHORT
 from citadelle.lab.faults.loads import THREADS
 from citadelle.lab.faults.outcome import Outcome
-from citadelle.lab.faults.summary import Line, headlines, lines
+from citadelle.lab.faults.summary import FaultSummary, headlines, summarise
 from citadelle.lab.load.report import show_mixed
 from citadelle.lab.report import chart, writer
 from citadelle.model.topology import Topology
@@ -31,7 +31,7 @@ def catalogue() -> Table:
     return writer.table("Pannes (✔ : dans chaque vérification)", columns, (), rows)
 
 
-def table(found: Sequence[Line]) -> Table:
+def table(found: Sequence[FaultSummary]) -> Table:
     """Return one row per fault; times and errors are medians."""
     rows = (
         (
@@ -49,7 +49,7 @@ def table(found: Sequence[Line]) -> Table:
 
 def show(outcomes: Sequence[Outcome]) -> None:
     """Print the table, then what went wrong, fault by fault."""
-    found = lines(outcomes)
+    found = summarise(outcomes)
     for run in outcomes:
         if run.mixed:
             show_mixed(run.mixed, f"Charge mixte : {run.fault.name}")
@@ -60,12 +60,12 @@ def show(outcomes: Sequence[Outcome]) -> None:
 
 def survived(outcomes: Sequence[Outcome]) -> bool:
     """Return whether at least one fault was played, and none had a problem."""
-    return bool(outcomes) and not any(line.problems for line in lines(outcomes))
+    return bool(outcomes) and not any(line.problems for line in summarise(outcomes))
 
 
 def write(topology: Topology, outcomes: Sequence[Outcome], folder: Path = REPORTS) -> Path:
     """Write chaos.html, with the failed faults first, and chaos.json; return the page's path."""
-    found, kept = lines(outcomes), survived(outcomes)
+    found, kept = summarise(outcomes), survived(outcomes)
     broken = sum(bool(line.problems) for line in found)
     verdict = f"{quantity(broken, 'panne')} sur {len(found)} demandent un regard."
     verdict = "Chaque panne a été surmontée." if kept else verdict

@@ -19,12 +19,12 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.faults import cleanup, outcome
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
-from citadelle.lab.faults.judge import Answer, Judge
+from citadelle.lab.faults.judge import Answer, SplitBrainDetector
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
-from citadelle.lab.faults.watch import watching
+from citadelle.lab.faults.watch import probing
 from citadelle.lab.load.mixed_databases import SIMPLE, Databases, Profile
-from citadelle.lab.load.mixed_workload import Workload, beside
+from citadelle.lab.load.mixed_workload import Workload, running_if_mixed
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import replay_progress, status
@@ -55,7 +55,7 @@ class Instruments:
     """The functions that observe and load the cluster; unit tests supply their own."""
 
     problems: Callable[[], list[str]]
-    watching: Callable[[], AbstractContextManager[Judge]]
+    watching: Callable[[], AbstractContextManager[SplitBrainDetector]]
     loading: Callable[[], AbstractContextManager[Loads]]
     succession: Callable[[datetime], float | None]
     alerts: Callable[[datetime], dict[str, float]]
@@ -68,12 +68,12 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
     return Instruments(
         # A long query delays replay, so the workload itself checks that replicas catch up.
         lambda: problems(cluster, reads=not mixed),
-        lambda: watching(cluster),
+        lambda: probing(cluster),
         lambda: loading(cluster),
-        lambda since: succession(cluster, since),
+        lambda since: failover_seconds(cluster, since),
         lambda since: alerts(cluster, since),
-        lambda: beside(mixed),
-        lambda: replay_progress.marks(cluster.topology),
+        lambda: running_if_mixed(mixed),
+        lambda: replay_progress.markers(cluster.topology),
     )
 
 
@@ -97,7 +97,7 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     return []
 
 
-def succession(cluster: Cluster, since: datetime) -> float | None:
+def failover_seconds(cluster: Cluster, since: datetime) -> float | None:
     """Return after how many seconds a standby took the leader lock; None when none did.
 
     The time comes from the failover agent's log (docker/failover).
@@ -160,7 +160,7 @@ def once(
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
                 healthy = _recover(seconds, tools, incidents)
                 loads.mark("cluster sain" if healthy is not None else "cluster malsain")
-                let_pass(TAIL_SECONDS, "Suite de la charge")
+                wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
         seen = outcome.probe_stats(judge, during)
     return Outcome(
         fault=fault.held(hold, context.cluster.topology),
@@ -184,7 +184,7 @@ def _inject_and_restore(
     fault: Fault,
     context: FaultContext,
     loads: Loads,
-    judge: Judge,
+    judge: SplitBrainDetector,
     incidents: list[str],
     hold: float | None,
 ) -> tuple[float, Counter[tuple[str, Answer]]]:
@@ -200,7 +200,7 @@ def _inject_and_restore(
     try:
         fault.inject(context)
         before = judge.tally()
-        let_pass(
+        wait_for_seconds(
             fault.hold(context.cluster.topology) if hold is None else hold,
             f"Panne « {fault.name} »",
         )
@@ -220,7 +220,7 @@ def _restore(fault: Fault, context: FaultContext, incidents: list[str]) -> None:
         fault.restore(context)
     except (CitadelleError, psycopg.Error) as error:
         incidents.append(f"remise en état : {error}")
-        incidents += cleanup.everything(context.cluster)
+        incidents += cleanup.undo_all(context.cluster)
 
 
 def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float | None:
@@ -248,7 +248,7 @@ def await_health(tools: Instruments, seconds: float, advice: str) -> None:
     )
 
 
-def _baseline(judge: Judge, loads: Loads) -> None:
+def _baseline(judge: SplitBrainDetector, loads: Loads) -> None:
     """Wait until every probe gets answers, and until each load has an acknowledged write.
 
     A load that never wrote would have nothing to lose.
@@ -268,7 +268,7 @@ def _baseline(judge: Judge, loads: Loads) -> None:
     wait_until(unheard, "Charges à l'œuvre", FIRST_WRITE_SECONDS, "Rien n'a été provoqué.")
 
 
-def let_pass(seconds: float, what: str) -> None:
+def wait_for_seconds(seconds: float, what: str) -> None:
     """Wait for a fixed time with a countdown, while the load goes on."""
     end = time.monotonic() + seconds
 

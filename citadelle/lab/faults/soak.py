@@ -25,7 +25,7 @@ from citadelle.lab.faults.catalogue import FAULTS, planned
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
-from citadelle.lab.load.primary import Primary
+from citadelle.lab.load.primary import LedgerTable
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 
@@ -51,8 +51,10 @@ def draw(
         while some:
             yield from order.sample(some, len(some))
 
-    first = shuffled((*pairs.FIRST, *(pairs.WITH_REPOSITORY if repository else ())))
-    both = map(pairs.overlap, first, shuffled([one for one in faults if one.name in pairs.SECOND]))
+    first = shuffled((*pairs.FIRST_OF_PAIR, *(pairs.WITH_REPOSITORY if repository else ())))
+    both = map(
+        pairs.overlap, first, shuffled([one for one in faults if one.name in pairs.SECOND_OF_PAIR])
+    )
     for alone in shuffled(faults):
         for fault in (alone, *itertools.islice(both, 1)):
             yield replace(fault, max_gap_seconds=None, max_pooled_errors=None)
@@ -100,9 +102,12 @@ class Soak:
 
     def _restore(self) -> str:
         """Compare a restored copy with the primary, whose rows were checked after each fault."""
-        backups.flush_whole(self.cluster)
+        backups.flush_and_check(self.cluster)
         total = 0
-        with restore_drill.apart(self.cluster) as copy, closing(Primary(self.cluster)) as primary:
+        with (
+            restore_drill.isolated_copy(self.cluster) as copy,
+            closing(LedgerTable(self.cluster)) as primary,
+        ):
             copy.start(target.plan(copy.source, fallback=False))
             copy.wait(Steps())
             for run in self.runs:

@@ -14,7 +14,7 @@ from citadelle.lab.faults.outcome import EndpointStats, Outcome, missed
 
 
 @dataclass(frozen=True)
-class Line:
+class FaultSummary:
     """The runs of one fault, aggregated; times are in seconds, and None when no run has one.
 
     ``gap``, ``health`` and the error counts are medians, and ``worst_gap`` is the maximum.
@@ -58,7 +58,7 @@ class Headline:
     text: str
 
 
-def headlines(found: Sequence[Line]) -> tuple[Headline, Headline]:
+def headlines(found: Sequence[FaultSummary]) -> tuple[Headline, Headline]:
     """Return the verdicts on lost writes and on split brain; an unverified one is a failure."""
     runs = sum(line.runs for line in found)
     lost = sum(line.lost + line.phantom for line in found)
@@ -89,7 +89,7 @@ def _headline(count: str, broken: int, gap: str, unverified: int) -> Headline:
     return Headline(True, f"✔ {count}.")
 
 
-def lines(outcomes: Iterable[Outcome]) -> list[Line]:
+def summarise(outcomes: Iterable[Outcome]) -> list[FaultSummary]:
     """Return one line per fault, in the order in which they were first played."""
     groups: dict[str, list[Outcome]] = {}
     for outcome in outcomes:
@@ -97,12 +97,12 @@ def lines(outcomes: Iterable[Outcome]) -> list[Line]:
     return [_line(group) for group in groups.values()]
 
 
-def _line(runs: Sequence[Outcome]) -> Line:
+def _line(runs: Sequence[Outcome]) -> FaultSummary:
     endpoints = [endpoint for run in runs for endpoint in (run.pooled, run.direct)]
     mixed = [client for run in runs if run.mixed for client in run.mixed.clients]
     gaps = [run.pooled.gap for run in runs if run.pooled.gap is not None]
     gap, errors = _median(gaps), median(run.pooled.error_count for run in runs)
-    return Line(
+    return FaultSummary(
         fault=runs[0].fault,
         runs=len(runs),
         lost=sum(e.lost for e in endpoints) + sum(c.lost or 0 for c in mixed),

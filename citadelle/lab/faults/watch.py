@@ -19,7 +19,7 @@ import psycopg
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, tunnel
-from citadelle.lab.faults.judge import Answer, Judge, Sample
+from citadelle.lab.faults.judge import Answer, Sample, SplitBrainDetector
 from citadelle.lab.load import session
 from citadelle.lab.load.session import Connection
 from citadelle.model.cluster import Cluster
@@ -48,7 +48,7 @@ RETURNING pg_catalog.current_setting('listen_addresses'),
 
 
 @dataclass(frozen=True)
-class Place:
+class ProbeTarget:
     """The target of a probe, and how long it keeps a connection (seconds; None: for ever)."""
 
     name: str
@@ -56,7 +56,7 @@ class Place:
     renewed: float | None = None
 
 
-def places(cluster: Cluster) -> list[Place]:
+def probe_targets(cluster: Cluster) -> list[ProbeTarget]:
     """Return each PostgreSQL by its own address, and each load balancer's R/W port."""
     common: dict[str, Any] = connect.parameters(cluster, "rw") | {
         "connect_timeout": CONNECT_SECONDS,
@@ -67,17 +67,19 @@ def places(cluster: Cluster) -> list[Place]:
     for node in cluster.pg:
         address = cluster.topology.inside(node, "pg")
         way = tunnel.libpq(address.machine, address, cluster.settings.pg_port)
-        found.append(Place(node, {**common, "host": node, **way}))
+        found.append(ProbeTarget(node, {**common, "host": node, **way}))
     for node in cluster.haproxy:
         point = cluster.topology.endpoint("rw", node)
-        found.append(Place(node, {**common, "host": point.host, "port": point.port}, RENEW_SECONDS))
+        found.append(
+            ProbeTarget(node, {**common, "host": point.host, "port": point.port}, RENEW_SECONDS)
+        )
     return found
 
 
 class Probe:
     """Tries one write per call on one target, over a connection that it keeps."""
 
-    def __init__(self, place: Place, names: dict[str, str]) -> None:
+    def __init__(self, place: ProbeTarget, names: dict[str, str]) -> None:
         self.place = place
         self._names = names  # node by address
         self._connection: Connection | None = None
@@ -108,7 +110,7 @@ class Probe:
         if renewed is not None and time.monotonic() - self._opened > renewed:
             self.close()
         if self._connection is None:
-            timed = session.patient(lambda since: time.monotonic() - since > ANSWER_SECONDS)
+            timed = session.with_timeout(lambda since: time.monotonic() - since > ANSWER_SECONDS)
             self._connection = timed.connect(**self.place.parameters, autocommit=True)
             self._opened = time.monotonic()
         return self._connection
@@ -131,7 +133,7 @@ class Probe:
 
 
 @contextmanager
-def watching(cluster: Cluster) -> Iterator[Judge]:
+def probing(cluster: Cluster) -> Iterator[SplitBrainDetector]:
     """Probe every target during the block, and yield the detector that receives the samples.
 
     Raises:
@@ -139,11 +141,11 @@ def watching(cluster: Cluster) -> Iterator[Judge]:
     """
     _prepare(cluster)
     names = {str(cluster.topology.address(node, "pg")): node for node in cluster.pg}
-    found = places(cluster)
-    judge, stop = Judge(place.name for place in found), threading.Event()
+    found = probe_targets(cluster)
+    judge, stop = SplitBrainDetector(place.name for place in found), threading.Event()
     died: list[BaseException] = []
 
-    def probe(place: Place) -> None:
+    def probe(place: ProbeTarget) -> None:
         try:
             repeat(Probe(place, names), judge.add, stop)
         except BaseException as error:

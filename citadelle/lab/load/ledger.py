@@ -40,7 +40,7 @@ class Entry(NamedTuple):
     timeline: int = 0
 
 
-class Book:
+class LedgerFile:
     """The ledger file of one client, which is append-only and buffered."""
 
     def __init__(self, path: Path, client: int) -> None:
@@ -73,7 +73,7 @@ class Ledger:
         self.run = uuid.uuid4()
         self.directory = directory / str(self.run)
         self.directory.mkdir(parents=True)
-        self.books = [Book(self._path(client), client) for client in range(clients)]
+        self.books = [LedgerFile(self._path(client), client) for client in range(clients)]
 
     def flush(self) -> None:
         """Flush every file."""

@@ -15,18 +15,18 @@ TERMINAL_SECONDS = 0.25
 LOG_SECONDS = 5.0
 
 
-def follow(load: Load) -> None:
+def show_progress(load: Load) -> None:
     """Show the progress line until the clients have ended; a terminal updates it in place."""
     if not console.is_terminal:
         while not load.wait(LOG_SECONDS):
-            console.print(line(load.snapshot()))
+            console.print(progress_line(load.snapshot()))
         return
-    with Live(line(load.snapshot()), console=console, auto_refresh=False) as shown:
+    with Live(progress_line(load.snapshot()), console=console, auto_refresh=False) as shown:
         while not load.wait(TERMINAL_SECONDS):
-            shown.update(line(load.snapshot()), refresh=True)
+            shown.update(progress_line(load.snapshot()), refresh=True)
 
 
-def line(seen: Snapshot) -> Text:
+def progress_line(seen: Snapshot) -> Text:
     """Return elapsed time, rate and latencies of the last full second, longest gap, errors."""
     text = Text(f"{duration(seen.elapsed)}  ")
     if seen.last:

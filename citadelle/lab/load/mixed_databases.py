@@ -78,9 +78,9 @@ def _add(cluster: Cluster) -> Databases:
     status.health(cluster).require()
     cluster = _declare(cluster, WORKLOAD_DATABASES)
     leader = Patroni(cluster).require_leader()
-    passwords = {name: Secret(env.draw()) for name in WORKLOAD_DATABASES}
+    passwords = {name: Secret(env.generate_secret()) for name in WORKLOAD_DATABASES}
     for role, password in passwords.items():
-        accounts.give_password(cluster.topology, leader, role, password.reveal())
+        accounts.set_password(cluster.topology, leader, role, password.reveal())
     return Databases(cluster, passwords)
 
 
@@ -111,5 +111,5 @@ def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
     env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})
     cluster = Cluster.load(cluster.home)
-    executor.online(OperationContext(cluster))
+    executor.apply_online(OperationContext(cluster))
     return cluster

@@ -18,7 +18,7 @@ from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load.mixed_databases import BATCHES, Databases
 from citadelle.lab.load.primary import READ_SECONDS
-from citadelle.lab.load.session import PatientConnection
+from citadelle.lab.load.session import TimeoutConnection
 from citadelle.model.cluster import Cluster
 
 # Replication or archiving that makes no progress for this long is considered stuck.
@@ -30,13 +30,13 @@ WHERE state IN ('streaming', 'catchup');
 POSITION = "SELECT pg_current_wal_flush_lsn() - '0/0';"
 
 
-def commits(databases: Databases) -> set[UUID]:
+def committed_keys(databases: Databases) -> set[UUID]:
     """Return the keys of the commits on the primary; raise CitadelleError if none answers."""
     found: set[UUID] = set()
 
     def unread() -> str | None:
         try:
-            with closing(PatientConnection.connect(**databases.parameters(BATCHES, "rw"))) as rw:
+            with closing(TimeoutConnection.connect(**databases.parameters(BATCHES, "rw"))) as rw:
                 # A node still in recovery may lack rows, and it refuses FOR SHARE.
                 found.update(key for (key,) in rw.execute("SELECT id FROM commits FOR SHARE"))
         except psycopg.Error as error:
@@ -47,7 +47,7 @@ def commits(databases: Databases) -> set[UUID]:
     return found
 
 
-def replication(cluster: Cluster) -> list[str]:
+def replication_problems(cluster: Cluster) -> list[str]:
     """Wait until every replica has replayed the current WAL; return the problem if one stalls."""
 
     def ask(sql: str) -> str:
@@ -74,7 +74,7 @@ def replication(cluster: Cluster) -> list[str]:
     return []
 
 
-def gaps(cluster: Cluster) -> list[dict[str, float]]:
+def archive_gaps(cluster: Cluster) -> list[dict[str, float]]:
     """Flush the current WAL to the archive, then return the archive's gaps."""
     backups.flush(cluster)
     # PostgreSQL counts a dropped segment as archived: the gap only shows once another follows it.
@@ -82,17 +82,17 @@ def gaps(cluster: Cluster) -> list[dict[str, float]]:
     return [*pgbackrest.state(cluster.topology)["gaps"]]
 
 
-def archive(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
+def archive_problems(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
     """Describe the archive's gaps that are not among the ``known`` ones, or why that failed."""
 
     def shown(seconds: float) -> str:
-        return repository.shown(datetime.fromtimestamp(seconds, UTC), cluster.settings)
+        return repository.format_time(datetime.fromtimestamp(seconds, UTC), cluster.settings)
 
     found: list[dict[str, float]] = []
 
     def open_gaps() -> str | None:
         old = {gap["next"] for gap in known}
-        now = pgbackrest.state(cluster.topology)["gaps"] if found else gaps(cluster)
+        now = pgbackrest.state(cluster.topology)["gaps"] if found else archive_gaps(cluster)
         found[:] = [gap for gap in now if gap["next"] not in old]
         return str([gap["last"] for gap in found]) if found else None
 

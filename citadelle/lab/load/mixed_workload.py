@@ -207,7 +207,7 @@ def running(databases: Databases) -> Iterator[Workload]:
     """
     cluster = databases.cluster
     _create_tables(databases)
-    gaps = mixed_verdict.gaps(cluster) if cluster.topology.backup else None
+    gaps = mixed_verdict.archive_gaps(cluster) if cluster.topology.backup else None
     workload = Workload(databases)
     try:
         workload.start_clients(workload.clients)
@@ -219,19 +219,19 @@ def running(databases: Databases) -> Iterator[Workload]:
         workload.end()
     present, unread = None, []
     try:
-        present = mixed_verdict.commits(databases)
+        present = mixed_verdict.committed_keys(databases)
     except CitadelleError as error:
         unread.append(str(error))
     kinds = groupby(workload.clients, lambda client: client.kind.name)
     workload.report = MixedReport(
         clients=tuple(_client_report([*same], present) for _, same in kinds),
         unread=tuple(unread),
-        replication=tuple(mixed_verdict.replication(cluster)),
-        archive=None if gaps is None else tuple(mixed_verdict.archive(cluster, gaps)),
+        replication=tuple(mixed_verdict.replication_problems(cluster)),
+        archive=None if gaps is None else tuple(mixed_verdict.archive_problems(cluster, gaps)),
     )
 
 
-def beside(databases: Databases | None) -> AbstractContextManager[Workload | None]:
+def running_if_mixed(databases: Databases | None) -> AbstractContextManager[Workload | None]:
     """Return a context that runs the mixed workload, or nothing with the simple profile."""
     return running(databases) if databases else nullcontext()
 
@@ -245,7 +245,7 @@ def _create_tables(databases: Databases) -> None:
     except psycopg.Error as error:
         reason = " ".join(str(error).split())
         raise CitadelleError(f"Charge mixte : {reason}\nVoir « invoke status ».") from None
-    if late := mixed_verdict.replication(databases.cluster):
+    if late := mixed_verdict.replication_problems(databases.cluster):
         raise CitadelleError(late[0])
 
 

@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load import statements
-from citadelle.lab.load.session import DEAD_PEER, PatientConnection
+from citadelle.lab.load.session import DEAD_PEER, TimeoutConnection
 from citadelle.lab.load.verdict import Key
 from citadelle.model.cluster import Cluster
 
@@ -38,7 +38,7 @@ ERASE = "DELETE FROM citadelle_ledger WHERE run = %s AND client = %s AND sequenc
 T = TypeVar("T")
 
 
-class Primary:
+class LedgerTable:
     """The table on the primary, reached by port 5000, or by the poolers if POOLING=strict."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -49,12 +49,12 @@ class Primary:
     def prepare(self) -> None:
         """Create the table and write to it once; raise CitadelleError if that fails."""
         try:
-            with PatientConnection.connect(**self._parameters) as connection:
+            with TimeoutConnection.connect(**self._parameters) as connection:
                 # Two runs that start together would both create the table, and one would fail.
                 connection.execute("SELECT pg_advisory_xact_lock(hashtext('citadelle_ledger'))")
-                connection.execute(statements.TABLE)
+                connection.execute(statements.CREATE_TABLE)
                 connection.execute(FORGET, (KEEP,))
-                statements.write(connection, run := uuid4(), 0, 0)
+                statements.write_row(connection, run := uuid4(), 0, 0)
                 connection.execute(ERASE, (run, 0, 0))
         except psycopg.Error as error:
             raise CitadelleError(
@@ -91,7 +91,7 @@ class Primary:
         def attempt() -> str | None:
             try:
                 if self._connection is None:
-                    self._connection = PatientConnection.connect(**self._parameters)
+                    self._connection = TimeoutConnection.connect(**self._parameters)
                 with self._connection.transaction():
                     _refuse_a_replica(self._connection)
                     found.append(work(self._connection))

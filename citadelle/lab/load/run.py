@@ -16,8 +16,8 @@ from citadelle.lab.load.ledger import Ledger
 from citadelle.lab.load.load import Load
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
-from citadelle.lab.load.mixed_workload import beside
-from citadelle.lab.load.primary import Primary
+from citadelle.lab.load.mixed_workload import running_if_mixed
+from citadelle.lab.load.primary import LedgerTable
 from citadelle.lab.load.session import ConnectionSource, PerRequest, Pooled
 from citadelle.lab.load.verdict import Verdict, compare
 from citadelle.model.cluster import Cluster
@@ -36,7 +36,7 @@ def running(cluster: Cluster, plan: LoadPlan, *, erase: bool = True) -> Iterator
             closed to applications.
     """
     _refuse_closed(cluster, plan)
-    primary = Primary(cluster)
+    primary = LedgerTable(cluster)
     primary.prepare()
     load = Load(plan, Ledger(cluster.home.build / "stress", plan.threads))
     source = _connection_source(cluster, load)
@@ -61,9 +61,13 @@ def main(
     """
     console.print(report.describe(plan))
     _refuse_closed(cluster, plan)
-    with profile as databases, beside(databases) as workload, running(cluster, plan) as load:
+    with (
+        profile as databases,
+        running_if_mixed(databases) as workload,
+        running(cluster, plan) as load,
+    ):
         try:
-            live.follow(load)
+            live.show_progress(load)
         except KeyboardInterrupt:
             load.stop()
             console.print("Interrompu : voici les résultats jusqu'ici.")
@@ -87,7 +91,7 @@ def _connection_source(cluster: Cluster, load: Load) -> ConnectionSource:
     return Pooled(parameters, load.expired, load.plan, load.recorder.refused, load.pace.over)
 
 
-def _verdict(primary: Primary, load: Load, *, erase: bool) -> Verdict:
+def _verdict(primary: LedgerTable, load: Load, *, erase: bool) -> Verdict:
     """Compare the ledger, and clean up if it matches; an error becomes the verdict's problem."""
     verdict = Verdict()
     try:

@@ -23,7 +23,7 @@ ANSWER_SECONDS = 65.0
 STOP_SECONDS = 10.0
 # How long a request waits for a connection before the application sees an error: psycopg_pool's
 # own default (`timeout`).
-PATIENCE_SECONDS = 30.0
+POOL_TIMEOUT_SECONDS = 30.0
 # psycopg_pool retries after 1, 2, 4, 8... s, and that backoff would be measured instead of the
 # cluster. So it gives up after RETRY_SECONDS, and waiting requests restart it after twice that.
 RETRY_SECONDS = 0.1
@@ -46,7 +46,7 @@ class AnswerTimeout(psycopg.OperationalError):
     """The server did not answer in time; the statement may have been executed."""
 
 
-class PatientConnection(psycopg.Connection[Any]):
+class TimeoutConnection(psycopg.Connection[Any]):
     """A connection with a client-side timeout on answers, which libpq does not offer."""
 
     @staticmethod
@@ -72,9 +72,9 @@ class PatientConnection(psycopg.Connection[Any]):
             return result
 
 
-def patient(expired: Expired) -> type[PatientConnection]:
+def with_timeout(expired: Expired) -> type[TimeoutConnection]:
     """Return a connection class that times out when ``expired`` says so."""
-    return type("Connection", (PatientConnection,), {"expired": staticmethod(expired)})
+    return type("Connection", (TimeoutConnection,), {"expired": staticmethod(expired)})
 
 
 class ConnectionSource(Protocol):
@@ -91,7 +91,7 @@ class PerRequest:
     """Opens a connection for each request, so that the application sees every refusal."""
 
     def __init__(self, parameters: dict[str, Any], expired: Expired, name: str = NAME) -> None:
-        self._class = patient(expired)
+        self._class = with_timeout(expired)
         self._parameters = parameters | DEAD_PEER | {"application_name": name, "autocommit": True}
 
     def borrow(self) -> AbstractContextManager[Connection]:
@@ -141,7 +141,7 @@ class Pooled:
         self._log = _Refusals(name, refused)
         logging.getLogger("psycopg.pool").addHandler(self._log)
         self._pool = ConnectionPool(
-            connection_class=patient(expired),
+            connection_class=with_timeout(expired),
             kwargs=parameters | DEAD_PEER | {"application_name": NAME, "autocommit": True},
             min_size=plan.threads,
             max_size=plan.threads,
@@ -166,14 +166,14 @@ class Pooled:
         self._pool.close(timeout=STOP_SECONDS)
         logging.getLogger("psycopg.pool").removeHandler(self._log)
 
-    def _get(self) -> PatientConnection:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+    def _get(self) -> TimeoutConnection:
+        deadline = time.monotonic() + POOL_TIMEOUT_SECONDS
         while True:
             try:
                 connection = self._pool.getconn(timeout=2 * RETRY_SECONDS)
             except PoolTimeout:
                 if time.monotonic() > deadline or self._over():
-                    waited = f"aucune connexion en {PATIENCE_SECONDS:.0f} s"
+                    waited = f"aucune connexion en {POOL_TIMEOUT_SECONDS:.0f} s"
                     raise PoolTimeout(waited) from None
                 continue
             if usable(connection):

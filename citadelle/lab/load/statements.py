@@ -8,7 +8,7 @@ import psycopg
 
 from citadelle.lab.load.session import Connection
 
-TABLE = """
+CREATE_TABLE = """
 CREATE TABLE IF NOT EXISTS citadelle_ledger (
     run uuid, client int, sequence bigint,
     at timestamptz NOT NULL DEFAULT clock_timestamp(),
@@ -30,7 +30,7 @@ DOUBTFUL = ("08", "57", "58", "XX")
 COMPLETION_UNKNOWN = "40003"
 
 
-def write(connection: Connection, run: UUID, client: int, sequence: int) -> tuple[int, int]:
+def write_row(connection: Connection, run: UUID, client: int, sequence: int) -> tuple[int, int]:
     """Insert one row; return the server's IPv4 address, as a number, and its timeline."""
     row = connection.execute(WRITE, (run, client, sequence), prepare=True).fetchone()
     if row is None:
@@ -38,7 +38,7 @@ def write(connection: Connection, run: UUID, client: int, sequence: int) -> tupl
     return int(row[0]), int(row[1])
 
 
-def read(connection: Connection, run: UUID, client: int, sequence: int) -> bool:
+def row_exists(connection: Connection, run: UUID, client: int, sequence: int) -> bool:
     """Look for one row by its primary key; return whether it is there."""
     cursor = connection.execute(READ, (run, client, sequence), prepare=True)
     return cursor.fetchone() is not None

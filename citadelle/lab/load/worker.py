@@ -9,7 +9,7 @@ from uuid import UUID
 import psycopg
 
 from citadelle.lab.load import statements
-from citadelle.lab.load.ledger import Book, WriteOutcome
+from citadelle.lab.load.ledger import LedgerFile, WriteOutcome
 from citadelle.lab.load.pace import Pace
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.session import Connection, ConnectionSource
@@ -69,7 +69,7 @@ class LedgerClient(Client):
     """Writes or reads one row per request; ``sent`` and ``acknowledged`` are sequence numbers."""
 
     run_id: UUID
-    book: Book
+    book: LedgerFile
     sent: int = 0
     acknowledged: int = 0
     requests: int = 0
@@ -87,7 +87,7 @@ class LedgerClient(Client):
     def _write(self, connection: Connection) -> None:
         self.sent += 1
         try:
-            found = statements.write(connection, self.run_id, self.book.client, self.sent)
+            found = statements.write_row(connection, self.run_id, self.book.client, self.sent)
         except psycopg.Error as error:
             doubt = statements.in_doubt(error)
             self.book.append(WriteOutcome.DOUBT if doubt else WriteOutcome.REFUSED, self.sent)
@@ -98,7 +98,7 @@ class LedgerClient(Client):
     def _read(self, connection: Connection) -> None:
         """Read back the last acknowledged write; a run that writes nothing looks for no row."""
         last = self.acknowledged
-        if not statements.read(connection, self.run_id, self.book.client, last) and last:
+        if not statements.row_exists(connection, self.run_id, self.book.client, last) and last:
             raise StaleRead(
                 f"écriture acquittée introuvable (client {self.book.client}, n° {last})"
             )

@@ -13,11 +13,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.lab.wan import lab
 from citadelle.lab.wan.link import Link, parse
-from citadelle.lab.wan.state import State
+from citadelle.lab.wan.state import LinkState
 from citadelle.model.cluster import Cluster
 
 
-class Order(Enum):
+class Action(Enum):
     """An action of `invoke wan` other than slowing the link down."""
 
     SHOW = "show"
@@ -25,9 +25,9 @@ class Order(Enum):
     OFF = "off"
 
 
-def wanted(  # noqa: PLR0913  # one argument per option
+def parse_options(  # noqa: PLR0913  # one argument per option
     latency: str, jitter: str, loss: str, rate: str, *, cut: bool, off: bool, site: str
-) -> Link | Order:
+) -> Link | Action:
     """Return the link settings or the action that the command's options ask for.
 
     Raises:
@@ -40,30 +40,30 @@ def wanted(  # noqa: PLR0913  # one argument per option
         raise CitadelleError("--site va avec --cut ou avec les options d'un lien lent.")
     if slow:
         return parse(latency, jitter, loss, rate)
-    return Order.CUT if cut else Order.OFF if off else Order.SHOW
+    return Action.CUT if cut else Action.OFF if off else Action.SHOW
 
 
-def run(cluster: Cluster, asked: Link | Order, site: str = "") -> None:
+def run(cluster: Cluster, asked: Link | Action, site: str = "") -> None:
     """Apply the link settings or the action, then print the state of the link."""
     steps = Steps()
     if isinstance(asked, Link):
         with steps.step(f"Lien entre centres : {asked}"):
             lab.slow(cluster, asked, site)
-    elif asked is Order.CUT:
+    elif asked is Action.CUT:
         with steps.step("Lien entre centres coupé"):
             lab.cut(cluster, site)
-    elif asked is Order.OFF:
+    elif asked is Action.OFF:
         with steps.step("Lien entre centres rétabli"):
             lab.off(cluster)
     show(lab.observe(cluster))
 
 
-def show(state: State) -> None:
+def show(state: LinkState) -> None:
     """Print the current impairment, and the nodes where it is not fully applied."""
-    if state.placed is None:
+    if state.impairment is None:
         console.print("Rien en place : le lien entre centres est celui de la machine.")
         return
-    console.print(state.placed.title(state.topology))
+    console.print(state.impairment.title(state.topology))
     problems = state.problems()
     if problems:
         console.print("[red]Partiel[/] : relancez la même commande, ou « invoke wan --off ».")

@@ -20,7 +20,7 @@ CLASS = "c17:1"
 
 
 @dataclass(frozen=True)
-class Crossing:
+class CrossSitePeers:
     """A node, and the peers that it reaches over the link between sites."""
 
     node: str
@@ -45,16 +45,16 @@ def sites(topology: Topology, site: str = "") -> tuple[str, ...]:
     return found
 
 
-def ends(topology: Topology, chosen: Sequence[str]) -> list[Crossing]:
+def one_end(topology: Topology, chosen: Sequence[str]) -> list[CrossSitePeers]:
     """Return the nodes of these sites only: dropping packets at one end cuts the link."""
     return [
         found for found in both_ends(topology, chosen) if topology.datacenter(found.node) in chosen
     ]
 
 
-def both_ends(topology: Topology, chosen: Sequence[str]) -> list[Crossing]:
+def both_ends(topology: Topology, chosen: Sequence[str]) -> list[CrossSitePeers]:
     """Return the nodes at both ends of the link, since each end delays only one direction."""
-    found = (Crossing(node, _peers(topology, node, chosen)) for node in topology.nodes)
+    found = (CrossSitePeers(node, _peers(topology, node, chosen)) for node in topology.nodes)
     return [crossing for crossing in found if crossing.peers]
 
 
@@ -73,24 +73,24 @@ def _networks(node: str) -> set[str]:
     return set(NETWORKS) & set(ATTACHED[kind_of(node)])
 
 
-def cut(topology: Topology, crossing: Crossing, comment: str) -> str:
+def drop_rules(topology: Topology, crossing: CrossSitePeers, comment: str) -> str:
     """Return rules that silently drop all packets to and from the peers."""
     peers = _addresses(topology, crossing)
     rules = [f"ip saddr {peers} drop"], [f"ip daddr {peers} drop"]
     return namespace.table(TABLE, *rules, comment)
 
 
-def marked(topology: Topology, crossing: Crossing, comment: str) -> str:
+def mark_rules(topology: Topology, crossing: CrossSitePeers, comment: str) -> str:
     """Return rules that mark the packets from the peers for the delay line."""
     rules = [f"ip saddr {_addresses(topology, crossing)} meta mark set {MARK}"]
     return namespace.table(TABLE, rules, [], comment)
 
 
-def classed(topology: Topology, crossing: Crossing, comment: str) -> str:
+def class_rules(topology: Topology, crossing: CrossSitePeers, comment: str) -> str:
     """Return rules that put the packets to the peers in the tc class that netem delays."""
     rules = [f"ip daddr {_addresses(topology, crossing)} meta priority set {CLASS}"]
     return namespace.table(TABLE, [], rules, comment)
 
 
-def _addresses(topology: Topology, crossing: Crossing) -> str:
+def _addresses(topology: Topology, crossing: CrossSitePeers) -> str:
     return namespace.addresses(topology, crossing.peers, NETWORKS)

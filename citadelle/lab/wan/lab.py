@@ -10,9 +10,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace
 from citadelle.clients.confined import owned
 from citadelle.lab.wan import crossing, line, netem
-from citadelle.lab.wan.crossing import CLASS, TABLE, Crossing
+from citadelle.lab.wan.crossing import CLASS, TABLE, CrossSitePeers
 from citadelle.lab.wan.link import Link
-from citadelle.lab.wan.state import LINE, NETEM, Placed, State
+from citadelle.lab.wan.state import DELAY_LINE, NETEM, Impairment, LinkState
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -20,10 +20,10 @@ T = TypeVar("T")
 R = TypeVar("R")
 # On two slow cores, more helper containers at a time would only wait for each other.
 _WORKERS = 4
-CLEARED = namespace.cleared(TABLE)
+CLEARED = namespace.drop_table(TABLE)
 
 
-def cut(cluster: Cluster, site: str = "") -> Placed:
+def cut(cluster: Cluster, site: str = "") -> Impairment:
     """Drop all traffic between a site (by default, each but the preferred one) and the others.
 
     This replaces any current impairment. Stopped nodes are skipped.
@@ -31,28 +31,28 @@ def cut(cluster: Cluster, site: str = "") -> Placed:
     Raises:
         CitadelleError: the site is unknown, or none of its nodes is running.
     """
-    ends = crossing.ends(cluster.topology, crossing.sites(cluster.topology, site))
+    ends = crossing.one_end(cluster.topology, crossing.sites(cluster.topology, site))
     alive = _running(cluster)
     crossings = _require_running(cluster.topology, alive, ends)
     image = namespace.image(cluster.topology)
     before = _read_impairments(cluster.topology, image, alive)
-    placed = Placed("cut", site)
+    impairment = Impairment("cut", site)
 
-    def drop(found: Crossing) -> None:
+    def drop(found: CrossSitePeers) -> None:
         # The table is replaced in one transaction, so no packet gets through in between.
         _nft(
             cluster.topology,
             image,
             found.node,
-            CLEARED + crossing.cut(cluster.topology, found, str(placed)),
+            CLEARED + crossing.drop_rules(cluster.topology, found, str(impairment)),
         )
 
     _in_parallel(drop, crossings)
     _undo(cluster, image, before, keep={found.node for found in crossings})
-    return placed
+    return impairment
 
 
-def slow(cluster: Cluster, link: Link, site: str = "") -> Placed:
+def slow(cluster: Cluster, link: Link, site: str = "") -> Impairment:
     """Slow both directions between a site (by default, each but the preferred) and the others.
 
     This uses netem if the kernel has it and delay lines otherwise; the result says which. It
@@ -67,25 +67,25 @@ def slow(cluster: Cluster, link: Link, site: str = "") -> Placed:
     image = namespace.image(cluster.topology)
     has_netem = netem.available(image)
     if not has_netem:
-        line.require(cluster.topology)
-    placed = Placed(NETEM if has_netem else LINE, site, str(link))
+        line.require_image(cluster.topology)
+    impairment = Impairment(NETEM if has_netem else DELAY_LINE, site, str(link))
     _undo(cluster, image, _read_impairments(cluster.topology, image, alive))
 
-    def delay(found: Crossing) -> None:
+    def delay(found: CrossSitePeers) -> None:
         if has_netem:
             _nft(
                 cluster.topology,
                 image,
                 found.node,
-                crossing.classed(cluster.topology, found, str(placed)),
+                crossing.class_rules(cluster.topology, found, str(impairment)),
             )
             netem.slow(cluster.topology, found.node, image, link, CLASS)
         else:
-            rules = crossing.marked(cluster.topology, found, str(placed))
+            rules = crossing.mark_rules(cluster.topology, found, str(impairment))
             line.start(cluster, found.node, link, rules)
 
     _in_parallel(delay, crossings)
-    return placed
+    return impairment
 
 
 def off(cluster: Cluster) -> list[str]:
@@ -95,7 +95,7 @@ def off(cluster: Cluster) -> list[str]:
     return _undo(cluster, image, _read_impairments(cluster.topology, image, alive))
 
 
-def observe(cluster: Cluster) -> State:
+def observe(cluster: Cluster) -> LinkState:
     """Return the impairment of each running node, and which delay lines are running."""
     alive = _running(cluster)
     seen = (
@@ -103,15 +103,15 @@ def observe(cluster: Cluster) -> State:
         if alive
         else {}
     )
-    return State(cluster.topology, seen, frozenset(line.running(cluster)))
+    return LinkState(cluster.topology, seen, frozenset(line.running(cluster)))
 
 
 def _read_impairments(
     topology: Topology, image: str, nodes: Iterable[str]
-) -> dict[str, Placed | None]:
-    def read(node: str) -> Placed | None:
-        container = namespace.holder(topology, node)
-        return Placed.read(namespace.run(container, image, "nft", "list", "ruleset", "inet"))
+) -> dict[str, Impairment | None]:
+    def read(node: str) -> Impairment | None:
+        container = namespace.owner(topology, node)
+        return Impairment.read(namespace.run(container, image, "nft", "list", "ruleset", "inet"))
 
     wanted = sorted(nodes)
     return dict(zip(wanted, _in_parallel(read, wanted), strict=True))
@@ -120,7 +120,7 @@ def _read_impairments(
 def _undo(
     cluster: Cluster,
     image: str,
-    before: Mapping[str, Placed | None],
+    before: Mapping[str, Impairment | None],
     keep: Collection[str] = (),
 ) -> list[str]:
     """Remove the impairments, except the tables of ``keep``; return the nodes that had one.
@@ -128,11 +128,11 @@ def _undo(
     A delay line without a table is left by an interrupted command, and is removed too.
     """
     lines = line.nodes(cluster)
-    found = [node for node, placed in before.items() if placed or node in lines]
+    found = [node for node, impairment in before.items() if impairment or node in lines]
 
     def restore(node: str) -> None:
-        placed = before[node]
-        if placed and placed.tool == NETEM:
+        impairment = before[node]
+        if impairment and impairment.tool == NETEM:
             netem.restore(cluster.topology, node, image, CLASS)
         _nft(cluster.topology, image, node, line.CLEARED + ("" if node in keep else CLEARED))
 
@@ -146,11 +146,13 @@ def _running(cluster: Cluster) -> set[str]:
     found = engine.containers.find(*owned(cluster, "container"))
     names = {c.name for c in found if c.running}
     return {
-        node for node in cluster.topology.nodes if namespace.holder(cluster.topology, node) in names
+        node for node in cluster.topology.nodes if namespace.owner(cluster.topology, node) in names
     }
 
 
-def _require_running(topology: Topology, alive: set[str], wanted: list[Crossing]) -> list[Crossing]:
+def _require_running(
+    topology: Topology, alive: set[str], wanted: list[CrossSitePeers]
+) -> list[CrossSitePeers]:
     found = [crossing for crossing in wanted if crossing.node in alive]
     if not found:
         raise CitadelleError(
@@ -161,7 +163,7 @@ def _require_running(topology: Topology, alive: set[str], wanted: list[Crossing]
 
 
 def _nft(topology: Topology, image: str, node: str, text: str) -> None:
-    container = namespace.holder(topology, node)
+    container = namespace.owner(topology, node)
     namespace.run(container, image, "nft", "--file", "-", stdin=text)
 
 

@@ -21,7 +21,7 @@ from citadelle.model.topology import Topology
 
 # The rule uses iptables because some kernels have xt_NFQUEUE but lack nft's `queue` statement.
 # Nothing else in the cluster has rules in the namespace's mangle table.
-CLEARED = namespace.cleared("ip mangle")
+CLEARED = namespace.drop_table("ip mangle")
 QUEUE = (
     *("iptables", "--wait", "--table=mangle", "--append=INPUT", "--match=mark", f"--mark={MARK}"),
     *("--jump=NFQUEUE", "--queue-num=0", "--queue-bypass"),
@@ -40,10 +40,10 @@ def name(topology: Topology, node: str) -> str:
     return topology.container(f"{node}{SUFFIX}")
 
 
-def launch(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
+def start_container(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
     """Start the container of a node's delay line, without sending packets through it yet."""
     image = images.name(cluster.topology, "wan")
-    network = f"container:{namespace.holder(cluster.topology, node)}"
+    network = f"container:{namespace.owner(cluster.topology, node)}"
     # The process limit allows for the dozen threads that `docker exec` starts in the container.
     line = replace(
         namespace.helper(image, network),
@@ -55,7 +55,7 @@ def launch(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
     line.detach(name(cluster.topology, node), "", *values, f"{link.rate_bits:.0f}")
 
 
-def require(topology: Topology) -> None:
+def require_image(topology: Topology) -> None:
     """Raise CitadelleError if the delay line's image has not been built."""
     if "wan" in images.missing(topology):
         raise CitadelleError("L'image de la ligne à retard manque : lancez « invoke build ».")
@@ -64,7 +64,7 @@ def require(topology: Topology) -> None:
 def start(cluster: Cluster, node: str, link: Link, rules: str, owner: str = WAN) -> None:
     """Start a node's delay line, then load the nftables ``rules`` that mark its packets."""
     container = name(cluster.topology, node)
-    launch(cluster, node, link, owner)
+    start_container(cluster, node, link, owner)
 
     def unbound() -> str | None:
         return None if engine.execute(container, "cat", BOUND).strip() else "file non tenue"

@@ -66,7 +66,7 @@ def available(image: str) -> bool:
 
 def slow(topology: Topology, node: str, image: str, link: Link, classid: str) -> None:
     """Delay the packets that a node sends in a class (major:minor) on the inter-node networks."""
-    container = namespace.holder(topology, node)
+    container = namespace.owner(topology, node)
     output = namespace.run(container, image, "ip", "-json", "-4", "addr", "show")
     commands = batch(devices(topology, output), link, classid)
     namespace.run(container, image, "tc", "-batch", "-", stdin=commands)
@@ -74,7 +74,7 @@ def slow(topology: Topology, node: str, image: str, link: Link, classid: str) ->
 
 def restore(topology: Topology, node: str, image: str, classid: str) -> None:
     """Remove the class's root qdisc from every interface of the node."""
-    container = namespace.holder(topology, node)
+    container = namespace.owner(topology, node)
     shown = namespace.run(container, image, "tc", "-json", "qdisc", "show")
     ours = (row for row in json.loads(shown) if row["handle"] == handle(classid))
     lines = [f"qdisc del dev {row['dev']} root" for row in ours]

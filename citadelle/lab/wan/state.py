@@ -10,16 +10,16 @@ from citadelle.lab.wan import crossing
 from citadelle.lab.wan.crossing import TABLE
 from citadelle.model.topology import Topology
 
-CUT, NETEM, LINE = "cut", "netem", "nfqueue"
+CUT, NETEM, DELAY_LINE = "cut", "netem", "nfqueue"
 COMMENT = re.compile(rf'table {TABLE} {{\n\s*comment "by=(\S+) site=([^\s"]*) ?([^"]*)"')
 TOOLS = {
     NETEM: "par netem (noyau), dans chaque sens",
-    LINE: "par ligne à retard (NFQUEUE : le noyau n'a pas netem), dans chaque sens",
+    DELAY_LINE: "par ligne à retard (NFQUEUE : le noyau n'a pas netem), dans chaque sens",
 }
 
 
 @dataclass(frozen=True)
-class Placed:
+class Impairment:
     """An applied impairment: its method, its site (empty for the default) and its link settings."""
 
     tool: str
@@ -31,7 +31,7 @@ class Placed:
         return f"by={self.tool} site={self.site} {self.link}".rstrip()
 
     @classmethod
-    def read(cls, ruleset: str) -> Placed | None:
+    def read(cls, ruleset: str) -> Impairment | None:
         """Parse the impairment from the output of `nft list ruleset`; None if there is none."""
         found = COMMENT.search(ruleset)
         return cls(*found.groups()) if found else None
@@ -45,41 +45,41 @@ class Placed:
 
 
 @dataclass(frozen=True)
-class State:
+class LinkState:
     """The impairment found on each running node, and the nodes whose delay line is running."""
 
     topology: Topology
-    seen: Mapping[str, Placed | None]
+    seen: Mapping[str, Impairment | None]
     lines: frozenset[str]
 
     @property
-    def placed(self) -> Placed | None:
+    def impairment(self) -> Impairment | None:
         """The current impairment, or the first one if an interrupted command left several."""
-        return next((placed for placed in self.seen.values() if placed), None)
+        return next((impairment for impairment in self.seen.values() if impairment), None)
 
     def problems(self) -> list[str]:
         """Describe in French each node whose impairment is missing, different or not working."""
-        placed = self.placed
-        if placed is None:
+        impairment = self.impairment
+        if impairment is None:
             return []
         return [
             problem
-            for node in self._expected_nodes(placed)
-            if (problem := self._problem(node, placed))
+            for node in self._expected_nodes(impairment)
+            if (problem := self._problem(node, impairment))
         ]
 
-    def _expected_nodes(self, placed: Placed) -> list[str]:
-        chosen = crossing.sites(self.topology, placed.site)
-        both = crossing.ends if placed.tool == CUT else crossing.both_ends
+    def _expected_nodes(self, impairment: Impairment) -> list[str]:
+        chosen = crossing.sites(self.topology, impairment.site)
+        both = crossing.one_end if impairment.tool == CUT else crossing.both_ends
         wanted = {found.node for found in both(self.topology, chosen)}
         return [n for n in self.topology.nodes if n in wanted or self.seen.get(n)]
 
-    def _problem(self, node: str, placed: Placed) -> str:
+    def _problem(self, node: str, impairment: Impairment) -> str:
         if node not in self.seen:
             return f"{node} : arrêté"
         if (found := self.seen[node]) is None:
             return f"{node} : rien (recréé ou redémarré depuis)"
-        if found != placed:
+        if found != impairment:
             return f"{node} : {found.title(self.topology)}"
-        dead = found.tool == LINE and node not in self.lines
+        dead = found.tool == DELAY_LINE and node not in self.lines
         return f"{node} : ligne à retard morte, tout passe sans attendre" if dead else ""

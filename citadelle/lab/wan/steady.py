@@ -52,7 +52,7 @@ class Sample:
 
 
 @dataclass(frozen=True)
-class Steady:
+class StabilityResult:
     """The result of a run: the etcd elections, the samples and the result of the load.
 
     ``elections`` has the count seen by each etcd member, or None if it did not answer. ``line``
@@ -95,49 +95,51 @@ class Steady:
         return [sample.lags[node] for sample in self.samples if node in sample.lags]
 
 
-def run(cluster: Cluster, link: Link, seconds: float) -> Steady:
+def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
     """Slow the link down, sample the cluster under load for ``seconds``, then restore the link.
 
     Raises:
         CitadelleError: the link is already impaired, or the cluster accepts no writes.
     """
-    if lab.observe(cluster).placed:
+    if lab.observe(cluster).impairment:
         raise CitadelleError("Un lien est déjà ralenti ou coupé : « invoke wan --off » d'abord.")
-    before = terms(cluster)
+    before = raft_terms(cluster)
     plan = LoadPlan(threads=THREADS, rate=WRITES_PER_SECOND, duration_seconds=seconds)
     with terminated_as_interrupted():
         try:
-            placed = lab.slow(cluster, link)
-            console.print(placed.title(cluster.topology))
+            impairment = lab.slow(cluster, link)
+            console.print(impairment.title(cluster.topology))
             with running(cluster, plan) as load:
                 samples = tuple(_sample(cluster, load))
             line = tuple(lab.observe(cluster).problems())
         finally:
             with uninterrupted():
                 lab.off(cluster)
-    after = terms(cluster)
+    after = raft_terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
     remotes = tuple(node for node in cluster.pg if cluster.topology.is_remote(node))
-    return Steady(placed.title(cluster.topology), remotes, changes, samples, load.result, line)
+    return StabilityResult(
+        impairment.title(cluster.topology), remotes, changes, samples, load.result, line
+    )
 
 
 def _sample(cluster: Cluster, load: Load) -> Iterable[Sample]:
     patroni, start = Patroni(cluster), time.monotonic()
     while not load.wait(PERIOD_SECONDS):
-        console.print(live.line(load.snapshot()))
+        console.print(live.progress_line(load.snapshot()))
         leader = patroni.leader()
         timeline = next((m.timeline for m in patroni.members() if m.name == leader), None)
-        lags = parse(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
+        lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
         yield Sample(time.monotonic() - start, leader, timeline, lags)
 
 
-def parse(rows: str) -> dict[str, tuple[int, float]]:
+def parse_lags(rows: str) -> dict[str, tuple[int, float]]:
     """Parse the ``name|bytes|seconds`` rows of the lag query."""
     found = (row.split("|") for row in rows.splitlines() if row)
     return {name: (int(behind), float(seconds)) for name, behind, seconds in found}
 
 
-def terms(cluster: Cluster) -> dict[str, int | None]:
+def raft_terms(cluster: Cluster) -> dict[str, int | None]:
     """Return the Raft term of each etcd member, or None for one that does not answer.
 
     Every election raises the term. etcd's count of leader changes is not used, because it also
@@ -155,7 +157,7 @@ def difference(before: int | None, after: int | None) -> int | None:
     return None if before is None or after is None else after - before
 
 
-def show(found: Steady) -> None:
+def show(found: StabilityResult) -> None:
     """Print the measurements, then the problems."""
     grid = progress.table("Lien lent", "Mesure", "Valeur")
     grid.add_row("lien", found.title)
@@ -185,7 +187,7 @@ def _lag(lags: list[tuple[int, float]]) -> str:
     )
 
 
-def write(found: Steady, reports: Path) -> Path:
+def write(found: StabilityResult, reports: Path) -> Path:
     """Write the full result to reports/wan.json and return its path."""
     reports.mkdir(exist_ok=True)
     shown = {

@@ -18,12 +18,12 @@ from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import TOOLS
 
-SCRIPT = Path(__file__).with_name("_servers.py")
+ALERT_SERVERS_SCRIPT = Path(__file__).with_name("_servers.py")
 # The alert servers bind ports below 1024 and read files that belong to another user.
-RIGHTS = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
+ALERT_SERVERS_CAPABILITIES = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
 
 
-def variables(address: str) -> dict[str, str]:
+def alert_variables(address: str) -> dict[str, str]:
     """Return the .env variables that send alerts to the servers at this address."""
     name = env.defaults()["SYSLOG_NAME"]
     return {
@@ -32,18 +32,18 @@ def variables(address: str) -> dict[str, str]:
         "ALERT_MAIL_PORT": env.defaults()["ALERT_MAIL_PORT"],
         "ALERT_MAIL_NAME": name,
         "ALERT_MAIL_USER": "citadelle",
-        "ALERT_MAIL_PASSWORD": env.draw(),
+        "ALERT_MAIL_PASSWORD": env.generate_secret(),
         "ALERT_MAIL_FROM": "citadelle@hopital.invalid",
         "ALERT_MAIL_TO": "astreinte@hopital.invalid,dba@hopital.invalid",
         "ALERT_WEBHOOK_ADDRESS": address,
         "ALERT_WEBHOOK_NAME": name,
         "ALERT_WEBHOOK_PATH": "/astreinte",
-        "ALERT_WEBHOOK_TOKEN": env.draw(),
+        "ALERT_WEBHOOK_TOKEN": env.generate_secret(),
     }
 
 
 @contextlib.contextmanager
-def listening(cluster: Cluster) -> Iterator[None]:
+def alert_servers(cluster: Cluster) -> Iterator[None]:
     """Run the mail relay and the webhook for the duration of the ``with`` block."""
     s = cluster.settings
     files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
@@ -52,20 +52,22 @@ def listening(cluster: Cluster) -> Iterator[None]:
         image,
         "host",
         0,
-        RIGHTS,
+        ALERT_SERVERS_CAPABILITIES,
         name=_alerts_container(cluster),
         labels=labels(cluster),
         mounts=[files],
     )
     ports = (str(s.alert_mail_port), str(s.alert_webhook_port))
-    servers.spawn("/usr/bin/python3", "-uc", SCRIPT.read_text(), s.alert_mail_address, *ports)
+    servers.spawn(
+        "/usr/bin/python3", "-uc", ALERT_SERVERS_SCRIPT.read_text(), s.alert_mail_address, *ports
+    )
     try:
         yield
     finally:
         engine.containers.remove(_alerts_container(cluster))
 
 
-def received(cluster: Cluster) -> str:
+def received_alerts(cluster: Cluster) -> str:
     """Return the alerts received so far, with the accounts that sent them."""
     return engine.logs(_alerts_container(cluster))
 

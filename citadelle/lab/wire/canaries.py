@@ -66,7 +66,7 @@ def _outside_public_names(form: bytes, data: bytes) -> bool:
     return form in data
 
 
-def signatures(data: bytes) -> set[str]:
+def proxy_versions(data: bytes) -> set[str]:
     """Return the versions of the PROXY protocol whose header is in ``data``."""
     return {name for name, marks in PROXY.items() if any(mark in data for mark in marks)}
 
@@ -101,5 +101,5 @@ class Scanner:
     def _search(self) -> bytes:
         data = b"".join(self._parts)
         self.labels |= self._canaries.labels(data)
-        self.proxy |= signatures(data)
+        self.proxy |= proxy_versions(data)
         return data

@@ -13,13 +13,13 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import TOOLS, UID, Role
 
 LOG = "/var/log/citadelle"
-CONFIGURATION = "/etc/citadelle/collector.conf"
+COLLECTOR_CONFIGURATION = "/etc/citadelle/collector.conf"
 # A log line is sent within a second; after a failure, the log shipper retries every five seconds.
 RECEIVED_SECONDS = 60.0
 
 
 @contextlib.contextmanager
-def listening(cluster: Cluster) -> Iterator[None]:
+def log_collector(cluster: Cluster) -> Iterator[None]:
     """Run the log collector for the duration of the ``with`` block."""
     files = Volume(f"{cluster.name}_conf-{TOOLS}", "/etc/citadelle", read_only=True)
     rsyslog = Confined(
@@ -29,25 +29,25 @@ def listening(cluster: Cluster) -> Iterator[None]:
         labels=labels(cluster),
         mounts=[files, Tmpfs(LOG, UID[Role.TOOLS])],
     )
-    rsyslog.spawn("rsyslogd", "-n", "-i", "NONE", "-f", CONFIGURATION)
+    rsyslog.spawn("rsyslogd", "-n", "-i", "NONE", "-f", COLLECTOR_CONFIGURATION)
     try:
         yield
     finally:
         engine.containers.remove(_collector_container(cluster))
 
 
-def received(cluster: Cluster) -> str:
+def received_logs(cluster: Cluster) -> str:
     """Return the log lines received so far."""
     return engine.execute(
         _collector_container(cluster), "find", LOG, "-name", "*.json", "-exec", "cat", "{}", "+"
     )
 
 
-def wait(cluster: Cluster, text: str) -> None:
+def wait_for_log(cluster: Cluster, text: str) -> None:
     """Wait until the collector has received this text; raise CitadelleError on timeout."""
 
     def missing() -> str | None:
-        return None if text in received(cluster) else "pas reçu"
+        return None if text in received_logs(cluster) else "pas reçu"
 
     wait_until(missing, "Journal chez le collecteur", RECEIVED_SECONDS, "Voir « invoke logs ».")
 

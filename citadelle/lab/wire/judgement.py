@@ -9,7 +9,7 @@ from enum import StrEnum
 from citadelle.clients.postgres import CANCEL_REQUEST, SSL_ACCEPTED, SSL_REQUEST
 from citadelle.lab.wire import hello
 from citadelle.lab.wire.canaries import Canaries, Scanner
-from citadelle.lab.wire.records import Walker
+from citadelle.lab.wire.records import RecordParser
 from citadelle.lab.wire.streams import Stream
 from citadelle.model.network.flows import Flow, Party
 
@@ -65,40 +65,44 @@ class Problem:
     text: str
 
 
-class Content:
+class DirectionInspector:
     """The TLS parser and the canary scanner of one direction of a stream."""
 
-    def __init__(self, walker: Walker, scanner: Scanner) -> None:
-        self.walker, self.scanner = walker, scanner
+    def __init__(self, parser: RecordParser, scanner: Scanner) -> None:
+        self.parser, self.scanner = parser, scanner
 
     def feed(self, data: bytes) -> None:
         """Pass the next bytes to both."""
-        self.walker.feed(data)
+        self.parser.feed(data)
         self.scanner.feed(data)
 
     def gap(self) -> None:
         """Report missing bytes: TLS parsing stops, but the search for canaries continues."""
-        self.walker.gap()
+        self.parser.gap()
         self.scanner.gap()
 
     def finish(self) -> None:
         """Report the end of the stream."""
-        self.walker.finish()
+        self.parser.finish()
         self.scanner.finish()
 
 
-def contents(canaries: Canaries, postgres: bool, late: bool) -> tuple[Content, Content]:
+def inspectors(
+    canaries: Canaries, postgres: bool, late: bool
+) -> tuple[DirectionInspector, DirectionInspector]:
     """Return the inspectors of the two directions of a new stream, the client's first."""
     sides = ((hello.CLIENT_HELLO, SSL_REQUEST), (hello.SERVER_HELLO, SSL_ACCEPTED))
     up, down = (
-        Content(Walker(first, preamble if postgres else b"", late), Scanner(canaries))
+        DirectionInspector(
+            RecordParser(first, preamble if postgres else b"", late), Scanner(canaries)
+        )
         for first, preamble in sides
     )
     return up, down
 
 
 @dataclass(frozen=True)
-class Place:
+class StreamLocation:
     """The network of a stream, its two endpoints, and its row in the flow table."""
 
     network: str
@@ -113,7 +117,7 @@ class Place:
 
 
 @dataclass(frozen=True)
-class Judgement:
+class StreamVerdict:
     """The verdict on one stream; ``up`` is from client to server, and ``start`` is Unix time.
 
     ``talked`` means that the stream was captured from its first packet, that both sides sent
@@ -122,7 +126,7 @@ class Judgement:
     incomplete, and ``skipped`` the bytes before the first record of a stream that was already open.
     """
 
-    place: Place
+    place: StreamLocation
     start: float
     kind: Kind
     opened_before: bool
@@ -145,11 +149,13 @@ class Judgement:
         return frozenset(problem.fault for problem in self.problems)
 
 
-def judge(stream: Stream[Content], place: Place, canaries: Canaries) -> Judgement:
+def judge(
+    stream: Stream[DirectionInspector], place: StreamLocation, canaries: Canaries
+) -> StreamVerdict:
     """Return the verdict on a finished stream."""
     up, down = stream.up.content, stream.down.content
-    offer, answer = up.walker.client, down.walker.server
-    return Judgement(
+    offer, answer = up.parser.client, down.parser.server
+    return StreamVerdict(
         place,
         stream.start,
         _kind(stream, place.flow),
@@ -158,22 +164,22 @@ def judge(stream: Stream[Content], place: Place, canaries: Canaries) -> Judgemen
         version=hello.version_name(answer.version) if answer else "",
         suite=hello.suite_name(answer.suite) if answer else "",
         sni=canaries.masked(offer.sni) if offer else "",
-        alerts=tuple(up.walker.alerts + down.walker.alerts),
+        alerts=tuple(up.parser.alerts + down.parser.alerts),
         bytes_up=stream.up.total,
         bytes_down=stream.down.total,
         first_up=_first(stream.up.first, up.scanner),
         first_down=_first(stream.down.first, down.scanner),
-        truncated=up.walker.truncated + down.walker.truncated,
-        skipped=up.walker.skipped + down.walker.skipped,
+        truncated=up.parser.truncated + down.parser.truncated,
+        skipped=up.parser.skipped + down.parser.skipped,
         problems=tuple(_problems(stream, place)),
     )
 
 
-def _talked(stream: Stream[Content]) -> bool:
-    up, down = stream.up.content.walker, stream.down.content.walker
+def _talked(stream: Stream[DirectionInspector]) -> bool:
+    up, down = stream.up.content.parser, stream.down.content.parser
     if stream.opened_before or not down.server or up.alerts or down.alerts:
         return False
-    return bool(up.words and down.words)
+    return bool(up.data_records and down.data_records)
 
 
 def _first(data: bytes, scanner: Scanner) -> str:
@@ -181,15 +187,15 @@ def _first(data: bytes, scanner: Scanner) -> str:
     return "masqué : canari" if scanner.labels else data.hex()
 
 
-def _is_cancel_request(stream: Stream[Content], flow: Flow | None) -> bool:
+def _is_cancel_request(stream: Stream[DirectionInspector], flow: Flow | None) -> bool:
     """Tell whether this is an application's cancel request, which most drivers send in clear."""
     asked = flow is not None and flow.source == "client" and flow.postgres
     size = stream.up.total, stream.down.total
     return asked and stream.up.first.startswith(CANCEL_REQUEST) and size == (CANCEL_BYTES, 0)
 
 
-def _kind(stream: Stream[Content], flow: Flow | None) -> Kind:
-    up, down = stream.up.content.walker, stream.down.content.walker
+def _kind(stream: Stream[DirectionInspector], flow: Flow | None) -> Kind:
+    up, down = stream.up.content.parser, stream.down.content.parser
     lost, seen = stream.up.gaps + stream.down.gaps, stream.up.total + stream.down.total
     if up.broken or down.broken:
         return Kind.CANCEL if _is_cancel_request(stream, flow) else Kind.CLEAR
@@ -204,7 +210,7 @@ def _kind(stream: Stream[Content], flow: Flow | None) -> Kind:
     return Kind.REFUSED if stream.reset else Kind.UNANSWERED
 
 
-def _problems(stream: Stream[Content], place: Place) -> Iterator[Problem]:
+def _problems(stream: Stream[DirectionInspector], place: StreamLocation) -> Iterator[Problem]:
     if place.flow is None:
         yield Problem(Fault.NOT_LISTED, "hors de la table des flux")
     if place.leaves:
@@ -226,17 +232,19 @@ def _problems(stream: Stream[Content], place: Place) -> Iterator[Problem]:
             )
 
 
-def _encryption_problems(stream: Stream[Content], flow: Flow | None) -> Iterator[Problem]:
+def _encryption_problems(
+    stream: Stream[DirectionInspector], flow: Flow | None
+) -> Iterator[Problem]:
     if _is_cancel_request(stream, flow):
         return
-    up, down = stream.up.content.walker, stream.down.content.walker
-    for side, walker, first in (
+    up, down = stream.up.content.parser, stream.down.content.parser
+    for side, parser, first in (
         ("client", up, stream.up.first),
         ("serveur", down, stream.down.first),
     ):
-        if walker.broken:
-            text = f"{side} : {walker.broken} à l'octet {walker.broken_at}"
-            yield Problem(Fault.CLEAR, text + _opening(walker, first))
+        if parser.broken:
+            text = f"{side} : {parser.broken} à l'octet {parser.broken_at}"
+            yield Problem(Fault.CLEAR, text + _opening(parser, first))
     if down.negotiated and not up.negotiated and not stream.opened_before:
         yield Problem(Fault.CLEAR, "serveur : accepte un TLS que le client n'a pas demandé")
     if down.records and up.negotiated and not down.negotiated:
@@ -253,9 +261,9 @@ def _negotiation_problems(answer: hello.ServerHello) -> Iterator[Problem]:
         yield Problem(Fault.SUITE, f"suite inattendue : {hello.suite_name(answer.suite)}")
 
 
-def _opening(walker: Walker, first: bytes) -> str:
+def _opening(parser: RecordParser, first: bytes) -> str:
     """Name the clear-text protocol of a direction that is not TLS from its first byte."""
-    if walker.broken_at:
+    if parser.broken_at:
         return ""
     names = [name for start, name in OPENINGS.items() if first.startswith(start)]
     if not names and first[4:6] == STARTUP:

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from functools import cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from citadelle.lab.wire.canaries import Canaries, signatures
-from citadelle.lab.wire.packets import FRAGMENT, UNREADABLE, Other
+from citadelle.lab.wire.canaries import Canaries, proxy_versions
+from citadelle.lab.wire.packets import FRAGMENT, UNREADABLE, NonTcpPacket
 from citadelle.model.network import dns_names
 from citadelle.model.network.flows import DNS_PORT, LOOKUPS
 from citadelle.model.topology import Topology
@@ -22,7 +22,7 @@ BROADCAST = IPv4Address("255.255.255.255")
 
 
 @dataclass(frozen=True)
-class Neighbour:
+class NonTcpTraffic:
     """The totals of one protocol on one network; ``problem`` is empty if it is allowed."""
 
     network: str
@@ -32,7 +32,7 @@ class Neighbour:
     problem: str
 
 
-class Neighbourhood:
+class NonTcpCounter:
     """A counter and checker of the non-TCP packets of one capture."""
 
     def __init__(self, topology: Topology, network: str, canaries: Canaries) -> None:
@@ -44,21 +44,21 @@ class Neighbourhood:
         self._packets: Counter[tuple[str, str]] = Counter()
         self._sizes: Counter[tuple[str, str]] = Counter()
 
-    def feed(self, packet: Other) -> None:
+    def feed(self, packet: NonTcpPacket) -> None:
         """Count one packet."""
         protocol = _protocol(packet)
         key = (protocol, " ; ".join(self._problems(packet, protocol)))
         self._packets[key] += 1
         self._sizes[key] += len(packet.payload)
 
-    def rows(self) -> list[Neighbour]:
+    def rows(self) -> list[NonTcpTraffic]:
         """Return the totals by protocol and problem."""
         return [
-            Neighbour(self._network, protocol, count, self._sizes[protocol, problem], problem)
+            NonTcpTraffic(self._network, protocol, count, self._sizes[protocol, problem], problem)
             for (protocol, problem), count in sorted(self._packets.items())
         ]
 
-    def _problems(self, packet: Other, protocol: str) -> Iterator[str]:
+    def _problems(self, packet: NonTcpPacket, protocol: str) -> Iterator[str]:
         if protocol in (UNREADABLE, FRAGMENT):
             yield f"paquet {protocol} : contenu non vérifié"
         elif packet.source:
@@ -68,17 +68,17 @@ class Neighbourhood:
             yield "protocole inattendu"
         if labels := self._canaries.labels(packet.payload):
             yield f"canari lisible ({', '.join(sorted(labels))})"
-        if proxy := signatures(packet.payload):
+        if proxy := proxy_versions(packet.payload):
             yield f"en-tête {', '.join(sorted(proxy))} sur le réseau"
 
-    def _is_lookup(self, packet: Other) -> bool:
+    def _is_lookup(self, packet: NonTcpPacket) -> bool:
         """Tell whether this is a query to the site's DNS, or its reply, that the table allows."""
         ends = (packet.source, packet.target)
         asker, server = map(_address, ends if packet.target_port == DNS_PORT else ends[::-1])
         known = not self._resolvers or str(server) in self._resolvers
         return self._resolves and known and asker in self._subnet
 
-    def _address_problems(self, packet: Other, protocol: str) -> Iterator[str]:
+    def _address_problems(self, packet: NonTcpPacket, protocol: str) -> Iterator[str]:
         source, target = _address(packet.source), _address(packet.target)
         if not (target in self._subnet or _is_local(target)):
             yield f"sort du réseau ({source} → {target})"
@@ -88,7 +88,7 @@ class Neighbourhood:
             yield f"hors de la table des flux ({source} → {target})"
 
 
-def _protocol(packet: Other) -> str:
+def _protocol(packet: NonTcpPacket) -> str:
     if packet.protocol != "UDP":
         return packet.protocol
     if DNS_PORT in (packet.source_port, packet.target_port):

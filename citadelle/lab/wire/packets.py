@@ -53,7 +53,7 @@ class Segment(NamedTuple):
     payload: bytes
 
 
-class Other(NamedTuple):
+class NonTcpPacket(NamedTuple):
     """A non-TCP packet; addresses are empty unless it is IP, and ports are None unless it is UDP.
 
     ``group`` is true for a broadcast or multicast frame. ``payload`` is everything after the
@@ -69,7 +69,7 @@ class Other(NamedTuple):
     payload: bytes
 
 
-def read(path: Path) -> Iterator[Segment | Other]:
+def read(path: Path) -> Iterator[Segment | NonTcpPacket]:
     """Yield every packet of a capture.
 
     Raises:
@@ -111,7 +111,7 @@ def _packet(header: bytes, stream: BinaryIO, unit: float, path: Path) -> tuple[f
     )
 
 
-def decode(time: float, frame: bytes) -> Segment | Other:
+def decode(time: float, frame: bytes) -> Segment | NonTcpPacket:
     """Decode an Ethernet frame."""
     if len(frame) < ETHERNET_BYTES:
         return _other(UNREADABLE, frame)
@@ -128,12 +128,12 @@ def _other(
     frame: bytes,
     ends: tuple[bytes, bytes] = (b"", b""),
     ports: tuple[int | None, int | None] = (None, None),
-) -> Other:
+) -> NonTcpPacket:
     group = bool(frame and frame[0] & 1)
-    return Other(protocol, *ends, *ports, group, frame[ETHERNET_BYTES:])
+    return NonTcpPacket(protocol, *ends, *ports, group, frame[ETHERNET_BYTES:])
 
 
-def _ipv4(time: float, frame: bytes) -> Segment | Other:
+def _ipv4(time: float, frame: bytes) -> Segment | NonTcpPacket:
     if len(frame) < ETHERNET_BYTES + IPV4_HEADER.size:
         return _other(UNREADABLE, frame)
     first, total, fragment, protocol, source, target = IPV4_HEADER.unpack_from(
@@ -147,7 +147,7 @@ def _ipv4(time: float, frame: bytes) -> Segment | Other:
     return _transport(time, frame, (source, target), protocol, (start, end))
 
 
-def _ipv6(time: float, frame: bytes) -> Segment | Other:
+def _ipv6(time: float, frame: bytes) -> Segment | NonTcpPacket:
     start = ETHERNET_BYTES + IPV6_HEADER.size
     if len(frame) < start:
         return _other(UNREADABLE, frame)
@@ -162,7 +162,7 @@ def _ipv6(time: float, frame: bytes) -> Segment | Other:
 
 def _transport(
     time: float, frame: bytes, ends: tuple[bytes, bytes], protocol: int, span: tuple[int, int]
-) -> Segment | Other:
+) -> Segment | NonTcpPacket:
     """Decode the transport layer, which lies between two offsets of the frame."""
     start, end = span
     header = {TCP: TCP_HEADER.size, UDP: 4}.get(protocol, 0)
@@ -177,7 +177,7 @@ def _transport(
 
 def _tcp(
     time: float, frame: bytes, ends: tuple[bytes, bytes], span: tuple[int, int]
-) -> Segment | Other:
+) -> Segment | NonTcpPacket:
     start, end = span
     source_port, target_port, seq, ack, offset, flags = TCP_HEADER.unpack_from(frame, start)
     data = start + (offset >> 4) * 4

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from citadelle.lab.wire.judgement import Judgement
+from citadelle.lab.wire.judgement import StreamVerdict
 from citadelle.model.topology.networks import NETWORKS
 
 WIDTH = 760
@@ -65,14 +65,14 @@ class _Edge:
     faulty: int
 
 
-def panels(streams: Iterable[Judgement]) -> tuple[Panel, ...]:
+def panels(streams: Iterable[StreamVerdict]) -> tuple[Panel, ...]:
     """Return one panel per network that saw a stream."""
     found = list(streams)
     per_network = ((n, [v for v in found if v.place.network == n]) for n in NETWORKS)
     return tuple(_panel(network, seen) for network, seen in per_network if seen)
 
 
-def _panel(network: str, streams: Sequence[Judgement]) -> Panel:
+def _panel(network: str, streams: Sequence[StreamVerdict]) -> Panel:
     edges = _edges(streams)
     sources = _names(streams, lambda v: (_role(v.place.source.kind), v.place.source.name))
     targets = _names(streams, lambda v: (_role(v.place.target.kind), v.place.target.name))
@@ -85,10 +85,10 @@ def _panel(network: str, streams: Sequence[Judgement]) -> Panel:
     return Panel(network, max(b.y + b.height for b in left + right), left + right, arrows)
 
 
-def _edges(streams: Sequence[Judgement]) -> list[_Edge]:
+def _edges(streams: Sequence[StreamVerdict]) -> list[_Edge]:
     """Group the streams by source role, target role and port, in sorted order."""
 
-    def key(v: Judgement) -> tuple[str, str, int]:
+    def key(v: StreamVerdict) -> tuple[str, str, int]:
         return _role(v.place.source.kind), _role(v.place.target.kind), v.place.port
 
     groups = ((k, list(group)) for k, group in groupby(sorted(streams, key=key), key))
@@ -100,7 +100,7 @@ def _role(kind: str) -> str:
 
 
 def _names(
-    streams: Iterable[Judgement], end: Callable[[Judgement], tuple[str, str]]
+    streams: Iterable[StreamVerdict], end: Callable[[StreamVerdict], tuple[str, str]]
 ) -> dict[str, str]:
     """Return a one-line list of the observed nodes of each role."""
     seen = sorted(set(map(end, streams)))

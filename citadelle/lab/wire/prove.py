@@ -19,12 +19,12 @@ from citadelle.lab.wire.scenario import TABLE, Scenario
 from citadelle.lab.wire.verdict import Result, analyse
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, Settings
-from citadelle.model.topology.networks import subnets
+from citadelle.model.topology.networks import split_subnet
 
 PURPOSE = "wire"
 
 
-def on_a_cluster_apart(reports: Path) -> Result:
+def run_in_sandbox(reports: Path) -> Result:
     """Run the proof on a temporary cluster, without touching the operator's cluster."""
     cluster = prepare(PURPOSE)
     console.print(f"Cluster à part : « {cluster.name} ».")
@@ -37,11 +37,11 @@ def on_a_cluster_apart(reports: Path) -> Result:
 def prepare(purpose: str, **variables: str) -> Cluster:
     """Prepare a sandbox cluster that sends its logs and alerts to receivers on this host."""
     subnet = sandbox.free_subnet()
-    host_address = str(subnets(subnet)["out"][1])
+    host_address = str(split_subnet(subnet)["out"][1])
     addresses = {
         "SUBNET": str(subnet),
         "SYSLOG_ADDRESS": host_address,
-        **alert_receivers.variables(host_address),
+        **alert_receivers.alert_variables(host_address),
     }
     audited = {"TRACE_READS": TABLE, "TRACE_WRITES": TABLE}
     return sandbox.prepare(purpose, **addresses | audited | variables)
@@ -56,35 +56,35 @@ def run(cluster: Cluster, reports: Path) -> Result:
     pages.forget(reports, report.STEM)
     bootstrap.create(cluster)
     canary = f"CANARI-{secrets.token_hex(12)}"
-    traffic = Scenario(cluster, canary, known(cluster.settings, canary))
+    traffic = Scenario(cluster, canary, canary_values(cluster.settings, canary))
     directory = cluster.home.build / "wire"
     steps = Steps()
     try:
         with (
             capturing(cluster, directory, canary.encode()) as captures,
-            collector.listening(cluster),
-            alert_receivers.listening(cluster),
+            collector.log_collector(cluster),
+            alert_receivers.alert_servers(cluster),
         ):
             with steps.step("Cluster monté depuis rien"):
                 bootstrap.up(cluster)
             traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
-                collector.wait(cluster, canary)
+                collector.wait_for_log(cluster, canary)
             with steps.step("Témoin en clair sur chaque réseau"):
-                witness.speak(cluster, canary.encode())
+                witness.send_witness(cluster, canary.encode())
         with steps.step("Analyse de chaque flux"):
             result = analyse(
-                cluster.topology, captures, traffic.canaries, witness.port(cluster.topology)
+                cluster.topology, captures, traffic.canaries, witness.witness_port(cluster.topology)
             )
         reports.mkdir(parents=True, exist_ok=True)
-        report.write(result, steps.durations, reports, versions.all_said(fresh(cluster)))
+        report.write(result, steps.durations, reports, versions.all_reported(fresh(cluster)))
         return result
     finally:
         # The captures hold only ciphertext if the proof passes, and may hold secrets if it fails.
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def known(settings: Settings, canary: str) -> dict[str, bytes]:
+def canary_values(settings: Settings, canary: str) -> dict[str, bytes]:
     """Return the values that must never be readable, keyed by the label shown in reports.
 
     A user name shorter than SHORTEST is left out, because ciphertext could contain it by chance.

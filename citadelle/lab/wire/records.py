@@ -33,14 +33,14 @@ LEAD_BYTES = 2 * LONGEST_RECORD
 LONGEST_HELLO = 1 << 16
 
 
-class Walker:
+class RecordParser:
     """An incremental parser of the TLS records in one direction of a stream.
 
     ``first`` is the handshake message that must come first (ClientHello or ServerHello), and
     ``preamble`` the bytes that may precede it. ``late`` means that the capture missed the start.
 
     ``broken`` is empty, or says why the bytes from offset ``broken_at`` on are not TLS.
-    ``words`` counts the records of application data, without alerts. Encrypted handshake
+    ``data_records`` counts the records of application data, without alerts. Encrypted handshake
     records are excluded too when the Finished message is recognised by its size.
     ``truncated`` means that the last record is incomplete. ``skipped`` counts the bytes of a late
     stream before its first recognised record.
@@ -50,7 +50,7 @@ class Walker:
         self.first, self.preamble, self.late = first, preamble, late
         self.negotiated = False
         self.records = 0
-        self.words = 0
+        self.data_records = 0
         self.skipped = 0
         self.broken = ""
         self.broken_at = 0
@@ -171,9 +171,9 @@ class Walker:
     def _count_data(self, size: int) -> None:
         """Count a record of application data; restart the count at the first Finished."""
         if size in FINISHED_SIZES and not self._finished:
-            self._finished, self.words = True, 0
+            self._finished, self.data_records = True, 0
         elif size != ALERT_SIZE:
-            self.words += 1
+            self.data_records += 1
 
     def _control(self, kind: int, body: bytes) -> str:
         """Check a record that is not application data; return its problem, or ""."""

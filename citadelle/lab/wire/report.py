@@ -15,8 +15,8 @@ from citadelle.base.numbers import count, quantity, size
 from citadelle.base.pages import Head
 from citadelle.lab.report import writer
 from citadelle.lab.wire import picture
-from citadelle.lab.wire.judgement import Judgement, Kind
-from citadelle.lab.wire.summary import Row
+from citadelle.lab.wire.judgement import Kind, StreamVerdict
+from citadelle.lab.wire.summary import FlowSummary
 from citadelle.lab.wire.verdict import Result
 
 STEM = "wire"
@@ -40,7 +40,7 @@ def table(result: Result) -> Table:
     return writer.table("Ce qui circule", columns, numbers, rows)
 
 
-def _verdict(result: Result, row: Row) -> str:
+def _verdict(result: Result, row: FlowSummary) -> str:
     if row.faulty:
         return f"[red]✘ {row.faulty} en faute[/]"
     if row.exercised:
@@ -48,7 +48,7 @@ def _verdict(result: Result, row: Row) -> str:
     return "[red]✘ non exercé[/]" if row.flow in result.expected else "non exercé"
 
 
-def encryption(row: Row) -> str:
+def encryption(row: FlowSummary) -> str:
     """Return what a flow's streams negotiated, on one line."""
     suites = [re.sub("^TLS_|_SHA[0-9]+$", "", name) for name in row.suites]
     parts = [", ".join(v.removeprefix("TLS ") for v in row.versions), ", ".join(suites)]
@@ -69,10 +69,10 @@ class Pair:
     faulty: int
 
 
-def pairs(streams: Sequence[Judgement]) -> list[Pair]:
+def pairs(streams: Sequence[StreamVerdict]) -> list[Pair]:
     """Group the streams by network, source, target and port."""
 
-    def key(v: Judgement) -> tuple[str, str, str, int]:
+    def key(v: StreamVerdict) -> tuple[str, str, str, int]:
         return v.place.network, v.place.source.name, v.place.target.name, v.place.port
 
     groups = ((k, list(group)) for k, group in groupby(sorted(streams, key=key), key))

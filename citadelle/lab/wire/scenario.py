@@ -113,7 +113,7 @@ class Scenario:
 
     def alert(self) -> None:
         """Send a test alert by mail and by webhook."""
-        if refused := [way for way, taken in alerts.trial(self.cluster).items() if not taken]:
+        if refused := [way for way, taken in alerts.send_test(self.cluster).items() if not taken]:
             raise CitadelleError(f"Alerte refusée : {', '.join(refused)}.")
 
     def patch(self) -> None:

@@ -131,7 +131,7 @@ class Direction(Generic[Content]):
 
 
 @dataclass(frozen=True)
-class Ends:
+class SocketPair:
     """The addresses (packed) and ports of a stream's client and server."""
 
     client: bytes
@@ -147,7 +147,7 @@ class Stream(Generic[Content]):
     ``start`` is the time of its first packet, in seconds since 1970.
     """
 
-    ends: Ends
+    ends: SocketPair
     start: float
     isn: int | None
     up: Direction[Content]
@@ -187,7 +187,7 @@ class Streams(Generic[Content]):
 
     def __init__(
         self,
-        contents: Callable[[Ends, bool], tuple[Content, Content]],
+        contents: Callable[[SocketPair, bool], tuple[Content, Content]],
         server_ports: frozenset[int],
     ) -> None:
         self._contents = contents
@@ -229,7 +229,7 @@ class Streams(Generic[Content]):
             return  # a retransmission
         self._live.pop(forward, None)
         self._live.pop(backward, None)
-        self._open(s, Ends(*key), isn % WRAP)
+        self._open(s, SocketPair(*key), isn % WRAP)
 
     def _join(
         self,
@@ -240,9 +240,9 @@ class Streams(Generic[Content]):
         """Open a stream whose start was missed; the server has the known port, or the lower."""
         known = [port in self._server_ports for port in (s.source_port, s.target_port)]
         to_server = known[1] if known[0] != known[1] else s.target_port < s.source_port
-        return self._open(s, Ends(*(forward if to_server else backward)), None)
+        return self._open(s, SocketPair(*(forward if to_server else backward)), None)
 
-    def _open(self, s: Segment, ends: Ends, isn: int | None) -> Stream[Content]:
+    def _open(self, s: Segment, ends: SocketPair, isn: int | None) -> Stream[Content]:
         up, down = self._contents(ends, isn is None)
         stream = Stream(ends, s.time, isn, Direction(up), Direction(down))
         if isn is not None:

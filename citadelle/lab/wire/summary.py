@@ -8,17 +8,17 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from citadelle.lab.wire.judgement import Judgement
+from citadelle.lab.wire.judgement import StreamVerdict
 from citadelle.model.network.flows import FLOWS, Flow
 from citadelle.model.topology import Topology
 
 # The captured cluster has no second backup repository, no server to import from and no LDAP.
-ABSENT = ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT", "LDAP_PORT")
-WATCHED = tuple(flow for flow in FLOWS if flow.port not in ABSENT)
+UNUSED_PORTS = ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT", "LDAP_PORT")
+OBSERVED_FLOWS = tuple(flow for flow in FLOWS if flow.port not in UNUSED_PORTS)
 
 
 @dataclass(frozen=True)
-class Row:
+class FlowSummary:
     """The totals of one flow: streams by kind, bytes, and negotiated versions and suites.
 
     ``number`` is the TCP port. ``late`` counts the streams opened before the capture, whose version
@@ -50,17 +50,19 @@ class Row:
         return asdict(self) | {"streams": self.streams, "exercised": self.exercised}
 
 
-def rows(topology: Topology, streams: Iterable[Judgement]) -> tuple[Row, ...]:
+def summarise_flows(
+    topology: Topology, streams: Iterable[StreamVerdict]
+) -> tuple[FlowSummary, ...]:
     """Return one summary per observed flow, in the order of the flow table."""
     streams = list(streams)
     return tuple(
         _row(flow, flow.number(topology), [v for v in streams if v.place.flow == flow])
-        for flow in WATCHED
+        for flow in OBSERVED_FLOWS
     )
 
 
-def _row(flow: Flow, number: int, streams: list[Judgement]) -> Row:
-    return Row(
+def _row(flow: Flow, number: int, streams: list[StreamVerdict]) -> FlowSummary:
+    return FlowSummary(
         flow,
         number,
         _counts(v.kind for v in streams),
@@ -78,7 +80,7 @@ def _counts(values: Iterable[str]) -> dict[str, int]:
     return dict(sorted(Counter(str(value) for value in values if value).items()))
 
 
-def as_row(judgement: Judgement) -> dict[str, Any]:
+def stream_json(judgement: StreamVerdict) -> dict[str, Any]:
     """Return one stream as JSON data with stable keys."""
     place = judgement.place
     found = asdict(judgement)

@@ -13,11 +13,19 @@ from typing import Any
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.wire import packets
 from citadelle.lab.wire.canaries import Canaries
-from citadelle.lab.wire.judgement import Content, Fault, Judgement, Kind, Place, contents, judge
-from citadelle.lab.wire.neighbours import Neighbour, Neighbourhood
+from citadelle.lab.wire.judgement import (
+    DirectionInspector,
+    Fault,
+    Kind,
+    StreamLocation,
+    StreamVerdict,
+    inspectors,
+    judge,
+)
+from citadelle.lab.wire.neighbours import NonTcpCounter, NonTcpTraffic
 from citadelle.lab.wire.packets import Segment
-from citadelle.lab.wire.streams import Ends, Streams
-from citadelle.lab.wire.summary import WATCHED, Row, as_row, rows
+from citadelle.lab.wire.streams import SocketPair, Streams
+from citadelle.lab.wire.summary import OBSERVED_FLOWS, FlowSummary, stream_json, summarise_flows
 from citadelle.model.network import flows
 from citadelle.model.network.flows import Flow
 from citadelle.model.topology import Topology
@@ -36,10 +44,10 @@ class Result:
     """
 
     cluster: str
-    rows: tuple[Row, ...]
-    streams: tuple[Judgement, ...]
-    witnesses: tuple[Judgement, ...]
-    neighbours: tuple[Neighbour, ...]
+    rows: tuple[FlowSummary, ...]
+    streams: tuple[StreamVerdict, ...]
+    witnesses: tuple[StreamVerdict, ...]
+    neighbours: tuple[NonTcpTraffic, ...]
     expected: tuple[Flow, ...]
     canaries: tuple[str, ...]
 
@@ -58,7 +66,7 @@ class Result:
     def idle(self) -> tuple[Flow, ...]:
         """The flows in which no stream carried application data both ways over TLS."""
         used = {v.place.flow for v in self.streams if v.talked}
-        return tuple(flow for flow in WATCHED if flow not in used)
+        return tuple(flow for flow in OBSERVED_FLOWS if flow not in used)
 
     @property
     def problems(self) -> tuple[str, ...]:
@@ -96,8 +104,8 @@ class Result:
             "canaries": list(self.canaries),
             "witnesses": self.witnessed,
             "flows": [row.as_json() | {"expected": row.flow in self.expected} for row in self.rows],
-            "streams": [as_row(found) for found in self.streams],
-            "witness_streams": [as_row(found) for found in self.witnesses],
+            "streams": [stream_json(found) for found in self.streams],
+            "witness_streams": [stream_json(found) for found in self.witnesses],
             "neighbours": [asdict(neighbour) for neighbour in self.neighbours],
         }
 
@@ -107,7 +115,7 @@ def analyse(
     captures: Mapping[str, Path],
     canaries: Mapping[str, bytes],
     witness_port: int,
-    expected: Collection[Flow] = WATCHED,
+    expected: Collection[Flow] = OBSERVED_FLOWS,
 ) -> Result:
     """Check every packet of the captures, which are given by network.
 
@@ -126,8 +134,8 @@ def analyse(
     if unknown := set(captures) - set(NETWORKS):
         raise CitadelleError(f"Réseau inconnu : {', '.join(sorted(unknown))}.")
     searched = Canaries(canaries)
-    streams: list[Judgement] = []
-    neighbours: list[Neighbour] = []
+    streams: list[StreamVerdict] = []
+    neighbours: list[NonTcpTraffic] = []
     for network in (name for name in NETWORKS if name in captures):
         found, others = _analyse_network(topology, network, captures[network], searched)
         streams += found
@@ -141,21 +149,21 @@ def analyse(
     )
     return Result(
         topology.settings.cluster_name,
-        rows(topology, judged),
+        summarise_flows(topology, judged),
         judged,
         tuple(witnesses),
         tuple(neighbours),
-        tuple(flow for flow in WATCHED if flow in expected),
+        tuple(flow for flow in OBSERVED_FLOWS if flow in expected),
         tuple(canaries),
     )
 
 
-def _is_witness(judgement: Judgement, port: int) -> bool:
+def _is_witness(judgement: StreamVerdict, port: int) -> bool:
     return judgement.place.port == port and judgement.faults >= WITNESS_FAULTS
 
 
 def _is_early_attempt(
-    judgement: Judgement, port: int, witnessed: Collection[tuple[str, str]]
+    judgement: StreamVerdict, port: int, witnessed: Collection[tuple[str, str]]
 ) -> bool:
     """Tell whether this is an empty attempt to connect to a witness that was not yet listening."""
     place = judgement.place
@@ -165,19 +173,19 @@ def _is_early_attempt(
 
 def _analyse_network(
     topology: Topology, network: str, capture: Path, canaries: Canaries
-) -> tuple[list[Judgement], list[Neighbour]]:
+) -> tuple[list[StreamVerdict], list[NonTcpTraffic]]:
     """Check one network's capture; return its stream verdicts and its non-TCP totals."""
 
     @cache
-    def place(ends: Ends) -> Place:
+    def place(ends: SocketPair) -> StreamLocation:
         return locate(topology, network, ends)
 
-    def consumers(ends: Ends, late: bool) -> tuple[Content, Content]:
+    def consumers(ends: SocketPair, late: bool) -> tuple[DirectionInspector, DirectionInspector]:
         flow = place(ends).flow
-        return contents(canaries, flow is not None and flow.postgres, late)
+        return inspectors(canaries, flow is not None and flow.postgres, late)
 
     streams = Streams(consumers, flows.ports(topology))
-    others = Neighbourhood(topology, network, canaries)
+    others = NonTcpCounter(topology, network, canaries)
     for packet in packets.read(capture):
         if isinstance(packet, Segment):
             streams.feed(packet)
@@ -187,12 +195,12 @@ def _analyse_network(
     return found, others.rows()
 
 
-def locate(topology: Topology, network: str, ends: Ends) -> Place:
+def locate(topology: Topology, network: str, ends: SocketPair) -> StreamLocation:
     """Identify the two endpoints of a stream, and the row of the flow table that allows it."""
     source, target = ip_address(ends.client), ip_address(ends.server)
     client = flows.party(topology, network, source)
     server = flows.party(topology, network, target)
-    return Place(
+    return StreamLocation(
         network,
         client,
         str(source),

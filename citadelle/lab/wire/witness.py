@@ -17,11 +17,11 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.networks import NETWORKS
 
 # The witness uses the first port from this one that the cluster does not use.
-FIRST_PORT = 9999
-START_SECONDS = 20.0
+WITNESS_FIRST_PORT = 9999
+WITNESS_START_SECONDS = 20.0
 
 
-def port(topology: Topology) -> int:
+def witness_port(topology: Topology) -> int:
     """Return the witness's TCP port."""
     kinds = {name: field.metadata["kind"] for name, field in FIELDS.items()}
     taken = {
@@ -29,14 +29,14 @@ def port(topology: Topology) -> int:
         for name, kind in kinds.items()
         if kind.startswith("port/")
     }
-    return next(number for number in range(FIRST_PORT, 65536) if number not in taken)
+    return next(number for number in range(WITNESS_FIRST_PORT, 65536) if number not in taken)
 
 
-def speak(cluster: Cluster, canary: bytes) -> None:
+def send_witness(cluster: Cluster, canary: bytes) -> None:
     """Send the witness, a PROXY header and the canary in clear text, on every network."""
     with _echo_server(cluster) as addresses:
         for address in addresses.values():
-            _send_until_echoed(address, port(cluster.topology), PROXY_V2 + canary + b"\n")
+            _send_until_echoed(address, witness_port(cluster.topology), PROXY_V2 + canary + b"\n")
 
 
 @contextlib.contextmanager
@@ -46,7 +46,9 @@ def _echo_server(cluster: Cluster) -> Iterator[dict[str, str]]:
     image = images.name(cluster.topology, "tools")
     listener = Confined(image, f"{cluster.name}_{NETWORKS[0]}", name=name, labels=labels(cluster))
     # The server echoes its input, so that both directions carry the canary.
-    listener.spawn("socat", f"TCP-LISTEN:{port(cluster.topology)},fork,reuseaddr", "EXEC:cat")
+    listener.spawn(
+        "socat", f"TCP-LISTEN:{witness_port(cluster.topology)},fork,reuseaddr", "EXEC:cat"
+    )
     try:
         for network in NETWORKS[1:]:
             engine.networks.connect(f"{cluster.name}_{network}", name)
@@ -59,10 +61,10 @@ def _echo_server(cluster: Cluster) -> Iterator[dict[str, str]]:
 def _send_until_echoed(address: str, number: int, payload: bytes) -> None:
     def missing() -> str | None:
         try:
-            with socket.create_connection((address, number), START_SECONDS) as connection:
+            with socket.create_connection((address, number), WITNESS_START_SECONDS) as connection:
                 connection.sendall(payload)
                 return None if connection.recv(len(payload)) else "pas d'écho"
         except OSError as error:
             return str(error)
 
-    wait_until(missing, f"Témoin en clair ({address})", START_SECONDS)
+    wait_until(missing, f"Témoin en clair ({address})", WITNESS_START_SECONDS)

@@ -8,18 +8,18 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from citadelle.model.parsing.quoting import suffixed
-from citadelle.model.parsing.variables import READER, SECOND
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 
 FILE = "databases.yml"
 # A role with `list_databases` reads pg_database here; new databases are copied from template0.
-LISTING = "template1"
+LISTING_DATABASE = "template1"
 # The group role behind `dba`, its predefined roles, and the database where it reads statistics.
 DBA = "citadelle_dba"
-DBA_POWERS = (
+DBA_PREDEFINED_ROLES = (
     *("pg_monitor", "pg_signal_backend", "pg_maintain", "pg_checkpoint"),
     "pg_use_reserved_connections",
 )
-STATISTICS = "postgres"
+STATISTICS_DATABASE = "postgres"
 
 # A transaction pool either refuses or warns of session state whose loss would change results.
 SESSION_STATES = ("refus", "avertissement")
@@ -42,7 +42,7 @@ class Profile(StrEnum):
 
 
 # Each database has a group role for each of these profiles.
-SHARED = (Profile.CONNECT, Profile.READ, Profile.WRITE)
+GROUP_PROFILES = (Profile.CONNECT, Profile.READ, Profile.WRITE)
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ class Database:
     servers: tuple[Server, ...] = ()
     line: int = field(default=0, compare=False, repr=False)
 
-    def holder(self, profile: Profile) -> str:
+    def group_role(self, profile: Profile) -> str:
         """Return the group role that has a profile's privileges here; members inherit them."""
         return self.owner if profile is Profile.OWNER else suffixed(self.name, f":{profile}")
 
@@ -145,7 +145,7 @@ class Catalog:
     databases: tuple[Database, ...] = ()
     roles: tuple[Role, ...] = ()
 
-    def over(self, implied: tuple[Database, ...]) -> Catalog:
+    def merged_over(self, implied: tuple[Database, ...]) -> Catalog:
         """Merge the catalog over the databases of ``.env``, and add the roles that it implies."""
         known = {one.name: one for one in implied}
         for one in self.databases:
@@ -239,7 +239,7 @@ class Catalog:
         own = () if role.group else (role.name,)
         if all(one.owner != role.name for one in self.databases):
             return own
-        return (*own, suffixed(role.name, SECOND), suffixed(role.name, READER))
+        return (*own, suffixed(role.name, SECOND_SUFFIX), suffixed(role.name, READER_SUFFIX))
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
         """Return who may connect to each database, in order, by SCRAM or else by LDAP."""
@@ -250,15 +250,19 @@ class Catalog:
                     found.setdefault(name, {}).setdefault(self.networks(role), []).extend(accounts)
         return [
             Access(name, tuple(accounts), networks)
-            for name in (*(one.name for one in self.databases), LISTING, STATISTICS)
+            for name in (
+                *(one.name for one in self.databases),
+                LISTING_DATABASE,
+                STATISTICS_DATABASE,
+            )
             for networks, accounts in found.get(name, {}).items()
         ]
 
     def _reachable_databases(self, role: Role) -> Iterator[str]:
-        everywhere = (*(one.name for one in self.databases), STATISTICS)
+        everywhere = (*(one.name for one in self.databases), STATISTICS_DATABASE)
         yield from everywhere if self.is_dba(role) else self.profiles(role)
         if any(one.list_databases for one in (role, *self.groups_of(role))):
-            yield LISTING
+            yield LISTING_DATABASE
 
 
 def _highest(one: Profile, other: Profile) -> Profile:

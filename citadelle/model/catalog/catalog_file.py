@@ -149,7 +149,7 @@ def _profile(value: str) -> Profile:
 
 
 def _yes(value: str) -> bool:
-    return spelling.chosen(value, ("oui", "non")) == "oui"
+    return spelling.parse_choice(value, ("oui", "non")) == "oui"
 
 
 def _number(least: int, most: int, value: str) -> int:
@@ -303,9 +303,11 @@ class _Reader:
                 **dict.fromkeys(LIBC, lambda value: value),
                 "extensions": partial(self.each, _extension),
                 "settings": self._settings,
-                "pool_mode": _one(lambda word: spelling.chosen(word, ("transaction", "session"))),
+                "pool_mode": _one(
+                    lambda word: spelling.parse_choice(word, ("transaction", "session"))
+                ),
                 "pool_size": _one(partial(_number, 1, 1000)),
-                "session_state": _one(lambda word: spelling.chosen(word, SESSION_STATES)),
+                "session_state": _one(lambda word: spelling.parse_choice(word, SESSION_STATES)),
                 **dict.fromkeys(AUDITED, _list(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),

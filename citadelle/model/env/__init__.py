@@ -37,11 +37,11 @@ def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
     """
     if home.env_file.exists():
         return False
-    _write(home.env_file, fill(EXAMPLE.read_text(encoding="utf-8"), overrides or {}), 0o600)
+    _write(home.env_file, fill_example(EXAMPLE.read_text(encoding="utf-8"), overrides or {}), 0o600)
     return True
 
 
-def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
+def create_inventory(home: Home, changes: Mapping[str, object] | None = None) -> bool:
     """Write ``machines.yml`` unless it exists; return whether it was written.
 
     ``changes`` override the example's values; by default, they come from an older ``.env``.
@@ -52,7 +52,7 @@ def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
     if home.machines.exists():
         return False
     if changes is None and home.env_file.exists():
-        changes = migration.places(env_file.outdated(home.env_file)[1])
+        changes = migration.inventory_changes(env_file.outdated(home.env_file)[1])
     _write(home.machines, _machines(changes or {}), 0o644)
     return True
 
@@ -60,12 +60,12 @@ def place(home: Home, changes: Mapping[str, object] | None = None) -> bool:
 def load_inventory(home: Home) -> inventory.Inventory:
     """Read ``machines.yml``; if it is absent, derive the inventory from a format 1 ``.env``."""
     if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
-        return inventory.parse(_machines(migration.places(retired)))
+        return inventory.parse(_machines(migration.inventory_changes(retired)))
     return inventory.load(home.machines)
 
 
 def _machines(changes: Mapping[str, object]) -> str:
-    return inventory.fill(MACHINES.read_text(encoding="utf-8"), changes)
+    return inventory.fill_example(MACHINES.read_text(encoding="utf-8"), changes)
 
 
 def needs_migration(home: Home) -> bool:
@@ -74,7 +74,7 @@ def needs_migration(home: Home) -> bool:
     return bool(retired) or any(name in env_file.NO_DEFAULT for name in missing)
 
 
-def complete(home: Home) -> tuple[list[str], list[str]]:
+def migrate(home: Home) -> tuple[list[str], list[str]]:
     """Bring an existing ``.env`` up to date; return the variables added and those removed.
 
     Missing variables take their value from the example. Retired ones are removed with their
@@ -88,15 +88,15 @@ def complete(home: Home) -> tuple[list[str], list[str]]:
     if not missing and not retired:
         return [], []
     env_file.refuse_lost(home.env_file, missing)
-    place(home)
+    create_inventory(home)
     text, before = env_file.text(home.env_file), home.env_file.stat()
     values = env_file.read(home.env_file).values
-    renewed = migration.renewed(values) if retired else []
+    renewed = migration.outdated_defaults(values) if retired else []
     missing += renewed
     text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
     if missing:
         example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
-        text += ADDED + fill(example, env_file.with_defaults(values))
+        text += ADDED + fill_example(example, env_file.with_defaults(values))
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
     return missing, list(retired)
@@ -109,9 +109,9 @@ def change(home: Home, values: Mapping[str, str]) -> None:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
     """
     found, before = env_file.read(home.env_file).values, home.env_file.stat()
-    text = env_lines.changed(env_file.text(home.env_file), values)
+    text = env_lines.replace_values(env_file.text(home.env_file), values)
     if absent := {name: value for name, value in values.items() if name not in found}:
-        text += "\n" + fill(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+        text += "\n" + fill_example(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
     env_file.parse(env_file.with_defaults({**found, **values}))
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
@@ -150,20 +150,20 @@ def _excerpt(example: str, names: Collection[str]) -> str:
     return "".join(kept)
 
 
-def fill(example: str, overrides: Mapping[str, str]) -> str:
+def fill_example(example: str, overrides: Mapping[str, str]) -> str:
     """Return the example's text with random secrets and with the overrides applied."""
     lines = []
     for line in example.splitlines(keepends=True):
         name, equals, _ = line.partition("=")
         if equals and name in overrides:
-            lines.append(env_lines.line(name, overrides[name]) + "\n")
+            lines.append(env_lines.format_line(name, overrides[name]) + "\n")
         elif equals and name in FIELDS and FIELDS[name].metadata["kind"] == "secret":
-            lines.append(f"{name}={draw()}\n")
+            lines.append(f"{name}={generate_secret()}\n")
         else:
             lines.append(line)
     return "".join(lines)
 
 
-def draw() -> str:
+def generate_secret() -> str:
     """Return a random alphanumeric secret."""
     return "".join(secrets.choice(ALPHABET) for _ in range(SECRET_LENGTH))

@@ -19,7 +19,7 @@ from citadelle.model.env import env_lines, migration
 from citadelle.model.parsing import spelling
 from citadelle.model.settings import FIELDS, KINDS, Settings
 from citadelle.model.settings.rules import RULES
-from citadelle.model.topology.credentials import CREDENTIALS, KEPT
+from citadelle.model.topology.credentials import CREDENTIALS, IRREPLACEABLE
 
 # .env holds every secret, so the group and other accounts must have no permission on it.
 OTHERS = stat.S_IRWXG | stat.S_IRWXO
@@ -49,14 +49,14 @@ def load(env_file: Path) -> Settings:
 
 def defaults() -> dict[str, str]:
     """Return the values of ``.env.example``; a secret's is empty."""
-    return env_lines.read(EXAMPLE.read_text(encoding="utf-8")).values
+    return env_lines.parse_lines(EXAMPLE.read_text(encoding="utf-8")).values
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
     """Translate the variables of any release to the current ones, and add missing defaults."""
     known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
     given = migration.translated(values)
-    return known | migration.fitted(_in_digits(known | given)) | given
+    return known | migration.compatible_defaults(_in_digits(known | given)) | given
 
 
 def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
@@ -73,7 +73,7 @@ def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
     """Raise CitadelleError if a missing variable has no default and may already be in use."""
     home = Home(env_file.parent)
     if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
-        replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - KEPT.keys()
+        replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - IRREPLACEABLE.keys()
         other = ", ou écrivez vous-même une nouvelle valeur" if replaceable else ""
         raise CitadelleError(
             f".env : il manque {', '.join(lost)}, que le cluster utilise déjà ; rien n'est "
@@ -95,7 +95,7 @@ def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
 def read(env_file: Path) -> env_lines.Lines:
     """Return the file's variables, unvalidated; raise CitadelleError for malformed lines."""
     content, guessed = _open(env_file)
-    found = env_lines.read(content, guessed=guessed)
+    found = env_lines.parse_lines(content, guessed=guessed)
     _refuse(found.problems)
     return found
 

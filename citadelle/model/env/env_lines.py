@@ -28,7 +28,7 @@ class Lines:
     problems: list[str] = field(default_factory=list)
 
 
-def read(text: str, *, guessed: bool = False) -> Lines:
+def parse_lines(text: str, *, guessed: bool = False) -> Lines:
     """Parse the lines of a text; ``guessed`` means that its encoding is uncertain."""
     found = Lines()
     for name, binding in _bindings(text):
@@ -79,7 +79,7 @@ def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
     return "entre guillemets, « \\ » ou un guillemet changerait ce secret : écrivez-le sans eux"
 
 
-def line(name: str, value: str) -> str:
+def format_line(name: str, value: str) -> str:
     """Format a NAME=value line that is read back as this value, quoted only if necessary.
 
     Raises:
@@ -87,19 +87,19 @@ def line(name: str, value: str) -> str:
     """
     for quote in ("", "'", '"'):
         text = f"{name}={quote}{value}{quote}"
-        if read(text).values == {name: value}:
+        if parse_lines(text).values == {name: value}:
             return text
     raise CitadelleError(
         f".env : {name} : cette valeur ne peut pas s'y écrire (docs/parametres.md)."
     )
 
 
-def changed(text: str, values: Mapping[str, str]) -> str:
+def replace_values(text: str, values: Mapping[str, str]) -> str:
     """Return the text with new values for the named variables that it already has."""
     parts = []
     for name, binding in _bindings(text):
         raw = binding.original.string
         if name in values:
-            raw = f"{''.join(START.findall(raw))}{line(name, values[name])}\n"
+            raw = f"{''.join(START.findall(raw))}{format_line(name, values[name])}\n"
         parts.append(raw)
     return "".join(parts)

@@ -27,11 +27,13 @@ def retired(values: Mapping[str, str]) -> dict[str, str]:
 def translated(values: Mapping[str, str]) -> dict[str, str]:
     """Return the variables under their current names, except those now in ``machines.yml``."""
     old = retired(values)
-    gone = {*old, *(renewed(values) if old else ())}
-    return ports(old) | {name: value for name, value in values.items() if name not in gone}
+    gone = {*old, *(outdated_defaults(values) if old else ())}
+    return published_ports(old) | {
+        name: value for name, value in values.items() if name not in gone
+    }
 
 
-def fitted(values: Mapping[str, str]) -> dict[str, str]:
+def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
     """Return defaults for newer variables that stay compatible with an older file's values."""
 
     def number(name: str) -> int:
@@ -56,7 +58,7 @@ def in_use(home: Home, variable: str) -> bool:
     return (home.pki / LATER_SECRETS.get(variable, "server") / "ca.crt").is_file()
 
 
-def places(retired: Mapping[str, str]) -> dict[str, object]:
+def inventory_changes(retired: Mapping[str, str]) -> dict[str, object]:
     """Return the changes to ``machines.example.yml``, as ``inventory.fill_example`` takes them."""
     found: dict[str, object] = {}
     if sites := retired.get("DATACENTERS"):
@@ -76,12 +78,12 @@ def places(retired: Mapping[str, str]) -> dict[str, object]:
     return found
 
 
-def renewed(values: Mapping[str, str | None]) -> list[str]:
+def outdated_defaults(values: Mapping[str, str | None]) -> list[str]:
     """Return the variables that still have a former default, and so take the new one."""
     return [name for name, old in OLD_DEFAULTS.items() if values.get(name) == old]
 
 
-def ports(retired: Mapping[str, str]) -> dict[str, str]:
+def published_ports(retired: Mapping[str, str]) -> dict[str, str]:
     """Merge the retired per-node port variables into the current lists of published ports."""
     found = {}
     for variable, kind in PUBLISHED.values():

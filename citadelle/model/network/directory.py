@@ -28,14 +28,14 @@ TLS12_SUITES = "ECDHE+AESGCM:ECDHE+CHACHA20"
 NOT_IN_DN, NOT_IN_FILTER = ',+"\\<>;=', "*()\\/"
 
 
-def name(s: Settings) -> str:
+def server_name(s: Settings) -> str:
     """Return the name that the LDAP server's certificate must bear."""
     return s.ldap_name or s.ldap_address
 
 
 def relay_names(s: Settings) -> list[str]:
     """Return the names under which PostgreSQL finds the relay."""
-    return [f"{name(s).lower()}.{RELAY_DOMAIN}"] if s.ldap_address else []
+    return [f"{server_name(s).lower()}.{RELAY_DOMAIN}"] if s.ldap_address else []
 
 
 def relayed(s: Settings) -> dict[int, tuple[str, int]]:
@@ -43,15 +43,15 @@ def relayed(s: Settings) -> dict[int, tuple[str, int]]:
     return {s.ldap_port: (s.ldap_address, s.ldap_port)} if s.ldap_address else {}
 
 
-def waiting(topology: Topology) -> int:
+def max_pending_logins(topology: Topology) -> int:
     """Return how many logins may wait for LDAP on one node; each holds a connection slot."""
     return max(2, min(20, topology.direct_connections // 4))
 
 
-def options(s: Settings) -> dict[str, str]:
+def hba_options(s: Settings) -> dict[str, str]:
     """Return the LDAP options of a pg_hba.conf line (PostgreSQL manual, 20.10)."""
     tls = {"ldaptls": "1"} if s.ldap_port in STARTTLS_PORTS else {"ldapscheme": "ldaps"}
-    found = {"ldapserver": name(s), "ldapport": str(s.ldap_port), **tls}
+    found = {"ldapserver": server_name(s), "ldapport": str(s.ldap_port), **tls}
     if s.ldap_user_dn:
         prefix, _, suffix = s.ldap_user_dn.partition(USERNAME)
         return found | {"ldapprefix": prefix, "ldapsuffix": suffix}
@@ -61,12 +61,14 @@ def options(s: Settings) -> dict[str, str]:
     return found | (account if s.ldap_bind_dn else {})
 
 
-def method(s: Settings) -> str:
+def hba_method(s: Settings) -> str:
     """Return the method and options that end an LDAP line of pg_hba.conf."""
-    return " ".join(("ldap", *(f"{key}={identifier(value)}" for key, value in options(s).items())))
+    return " ".join(
+        ("ldap", *(f"{key}={identifier(value)}" for key, value in hba_options(s).items()))
+    )
 
 
-def refused(s: Settings) -> Iterator[str]:
+def errors(s: Settings) -> Iterator[str]:
     """Yield the errors in the LDAP settings of ``.env`` and in the ``ldap`` and ``dba`` roles."""
     if s.ldap_address:
         yield from (f".env : {problem}" for problem in (*_server(s), *_lookup(s)))
@@ -77,7 +79,7 @@ def refused(s: Settings) -> Iterator[str]:
 def _server(s: Settings) -> Iterator[str]:
     if not s.ldap_ca:
         yield "LDAP_ADDRESS est défini, LDAP_CA est vide"
-    if is_address(name(s)):
+    if is_address(server_name(s)):
         yield "LDAP_ADDRESS est une adresse : LDAP_NAME doit dire le nom que porte son certificat"
     if s.ldap_port in s.catalog.foreign or (s.import_address and s.import_port == s.ldap_port):
         yield f"LDAP_PORT = {s.ldap_port} : le relais mène déjà ce port à un autre serveur"

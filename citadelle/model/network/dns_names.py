@@ -14,7 +14,7 @@ from citadelle.model.network import directory
 from citadelle.model.parsing.network_variables import is_address
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.topology.networks import subnets
+from citadelle.model.topology.networks import split_subnet
 from citadelle.model.topology.roles import Container, Role
 
 # docker/pod/resolve runs under this uid.
@@ -26,7 +26,7 @@ FIRST_VIRTUAL = 110
 # No external server is in these (RFC 6890): this host, loopback, link-local, multicast, reserved.
 RESERVED = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3")
 # Each role calls these servers directly, named by the prefix of their _ADDRESS and _PORT variables.
-CALLS = {
+SERVERS_BY_ROLE = {
     Role.LOG: ("syslog",),
     Role.HOLDER: ("alert_mail", "alert_webhook"),
     Role.MIRROR: ("backup_copy",),
@@ -35,7 +35,7 @@ CALLS = {
 
 
 @dataclass(frozen=True)
-class Named:
+class NamedServer:
     """A server given by name, reached at a ``virtual`` address or else at a ``relay`` port."""
 
     name: str
@@ -50,22 +50,22 @@ def relayed(s: Settings) -> dict[int, tuple[str, int]]:
     return former | s.catalog.foreign | directory.relayed(s)
 
 
-def of(topology: Topology, container: Container) -> list[Named]:
+def named_servers(topology: Topology, container: Container) -> list[NamedServer]:
     """Return the servers that a container's network reaches by name."""
     s = topology.settings
     if container.role is Role.IMPORT:
         rows = relayed(s).items()
-        return [Named(at, port, relay=relay) for relay, (at, port) in rows if is_name(at)]
+        return [NamedServer(at, port, relay=relay) for relay, (at, port) in rows if is_name(at)]
     return [
-        Named(name, getattr(s, f"{prefix}_port"), _virtual(s, name))
+        NamedServer(name, getattr(s, f"{prefix}_port"), _virtual(s, name))
         for prefix in _prefixes(topology, container)
         if is_name(name := getattr(s, f"{prefix}_address"))
     ]
 
 
-def resolving(topology: Topology) -> dict[Container, list[Named]]:
+def resolving(topology: Topology) -> dict[Container, list[NamedServer]]:
     """Return the containers that query DNS, each with the servers that it resolves."""
-    return {one: found for one in topology.containers if (found := of(topology, one))}
+    return {one: found for one in topology.containers if (found := named_servers(topology, one))}
 
 
 def hosts(topology: Topology, container: Container) -> dict[str, str]:
@@ -74,7 +74,7 @@ def hosts(topology: Topology, container: Container) -> dict[str, str]:
     for prefix in _prefixes(topology, container):
         address = getattr(s, f"{prefix}_address")
         # The syslog and SFTP clients connect to _ADDRESS; the others use the certificate's name.
-        called = address if prefix in ("syslog", "backup_copy") else s.certified(prefix)
+        called = address if prefix in ("syslog", "backup_copy") else s.certificate_name(prefix)
         if address and is_name(called):
             found[called] = _virtual(s, address) if is_name(address) else address
     return found
@@ -82,7 +82,7 @@ def hosts(topology: Topology, container: Container) -> dict[str, str]:
 
 def environment(topology: Topology, container: Container) -> str:
     """Return OUTSIDE_NAMES, the configuration of docker/pod/resolver.py; empty without names."""
-    if not (servers := of(topology, container)):
+    if not (servers := named_servers(topology, container)):
         return ""
     s, watch = topology.settings, container.role is Role.HOLDER
     config = {
@@ -113,10 +113,10 @@ def is_name(address: str) -> bool:
 def _prefixes(topology: Topology, container: Container) -> tuple[str, ...]:
     if container.role is Role.HOLDER and container.node not in topology.watch:
         return ()
-    return CALLS.get(container.role, ())
+    return SERVERS_BY_ROLE.get(container.role, ())
 
 
 def _virtual(s: Settings, name: str) -> str:
     """Return a name's virtual address; only a webhook apart from the mail relay has a second."""
     second = name == s.alert_webhook_address != s.alert_mail_address
-    return str(subnets(s.subnet)["out"][FIRST_VIRTUAL + second])
+    return str(split_subnet(s.subnet)["out"][FIRST_VIRTUAL + second])

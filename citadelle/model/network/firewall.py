@@ -12,15 +12,15 @@ from dataclasses import dataclass, replace
 from citadelle.model.network import dns_names, vip
 from citadelle.model.network.flows import DNS_PORT, FLOWS, LOOKUPS, Flow
 from citadelle.model.topology import Topology
-from citadelle.model.topology.endpoints import PUBLISHED, inner
+from citadelle.model.topology.endpoints import PUBLISHED, container_port_variable
 from citadelle.model.topology.machine import Machine
 
 # This maps a container's port variable to its service, whose published port may differ.
-SERVICES = {inner(service): service for service in PUBLISHED}
+SERVICES = {container_port_variable(service): service for service in PUBLISHED}
 # This stands for a machine's name, and cannot clash with one: those have no space.
 VIRTUAL = "adresse virtuelle"
 # These are the French labels of the site's own servers, by port variable.
-HOUSE = {
+SITE_SERVERS = {
     "SYSLOG_PORT": "journaux",
     "BACKUP_COPY_PORT": "copie des sauvegardes",
     "BACKUP_S3_PORT": "copie S3 des sauvegardes",
@@ -31,7 +31,7 @@ DNS = "DNS"
 
 
 @dataclass(frozen=True)
-class Entrance:
+class OpenPort:
     """A machine's open port; ``sources`` are the machines that use it (empty: any client)."""
 
     machine: Machine
@@ -49,9 +49,9 @@ class Entrance:
         return real and self.target != DNS and not dns_names.is_name(self.machine.address)
 
 
-def entrances(topology: Topology) -> list[Entrance]:
+def open_ports(topology: Topology) -> list[OpenPort]:
     """Return each port that must be open, once, by machine in the order of ``machines.yml``."""
-    found: dict[tuple[Machine, int], list[Entrance]] = {}
+    found: dict[tuple[Machine, int], list[OpenPort]] = {}
     for row in _all_ports(topology):
         found.setdefault((row.machine, row.port), []).append(row)
     # External servers are not in machines.yml and have no line, so they come last.
@@ -59,13 +59,13 @@ def entrances(topology: Topology) -> list[Entrance]:
     return [_merged(found[key]) for key in rows]
 
 
-def with_vip(topology: Topology) -> list[Entrance]:
+def open_ports_with_vip(topology: Topology) -> list[OpenPort]:
     """Return `open_ports`, plus VRRP and the ports of the virtual address."""
-    found, candidates = entrances(topology), [*map(topology.machine, topology.vip_nodes)]
+    found, candidates = open_ports(topology), [*map(topology.machine, topology.vip_nodes)]
     for node, machine in zip(topology.vip_nodes, candidates, strict=True):
         peers = tuple(other for other in candidates if other != machine)
         last = max(number for number, one in enumerate(found) if one.machine == machine)
-        row = Entrance(machine, vip.VRRP, vip.container(node), peers, "aucun", vrrp=True)
+        row = OpenPort(machine, vip.VRRP, vip.container(node), peers, "aucun", vrrp=True)
         found.insert(last + 1, row)
     virtual = Machine(VIRTUAL, address=topology.vip)
     served = vip.ports(topology) if candidates else {}
@@ -73,7 +73,7 @@ def with_vip(topology: Topology) -> list[Entrance]:
     return found + [replace(e, machine=virtual, target=served[e.port], sources=()) for e in same]
 
 
-def _merged(rows: Sequence[Entrance]) -> Entrance:
+def _merged(rows: Sequence[OpenPort]) -> OpenPort:
     """Merge the rows of one port into one row that has all their sources."""
     anybody = not all(row.sources for row in rows)
     sources = {machine for row in rows for machine in row.sources}
@@ -81,27 +81,27 @@ def _merged(rows: Sequence[Entrance]) -> Entrance:
     return replace(rows[0], sources=() if anybody else tuple(ordered))
 
 
-def _all_ports(topology: Topology) -> Iterator[Entrance]:
+def _all_ports(topology: Topology) -> Iterator[OpenPort]:
     for flow in FLOWS:
         for target, machine in _targets(topology, flow):
             everywhere = map(topology.machine, topology.of(flow.source))
             sources = tuple(source for source in everywhere if source != machine)
             if sources or flow.source == "client":
                 port = _port(topology, flow, target)
-                yield Entrance(machine, port, target, sources, flow.encryption)
+                yield OpenPort(machine, port, target, sources, flow.encryption)
     nodes = tuple(map(topology.machine, topology.pg))
     for address, port in topology.settings.catalog.foreign.values():
         server = Machine("collecteur", address=address)
-        yield Entrance(server, port, "serveur de postgres_fdw", nodes, "TLS de bout en bout")
+        yield OpenPort(server, port, "serveur de postgres_fdw", nodes, "TLS de bout en bout")
     yield from _lookups(topology)
 
 
-def _lookups(topology: Topology) -> Iterator[Entrance]:
+def _lookups(topology: Topology) -> Iterator[OpenPort]:
     asking = [container.node for container in dns_names.resolving(topology)]
     for flow in LOOKUPS:
         sources = tuple(topology.machine(n) for n in topology.of(flow.source) if n in asking)
         for address in topology.settings.dns_servers or ("",) if sources else ():
-            yield Entrance(Machine("dns", address=address), DNS_PORT, DNS, sources, flow.encryption)
+            yield OpenPort(Machine("dns", address=address), DNS_PORT, DNS, sources, flow.encryption)
 
 
 def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:
@@ -109,7 +109,7 @@ def _targets(topology: Topology, flow: Flow) -> list[tuple[str, Machine]]:
     if flow.target != "collector":
         return [(node, topology.machine(node)) for node in topology.of(flow.target)]
     address = flow.collector(topology)
-    what = HOUSE.get(flow.port, "alertes")
+    what = SITE_SERVERS.get(flow.port, "alertes")
     return [(what, Machine("collecteur", address=address))] if address else []
 
 

@@ -21,10 +21,10 @@ POSTGRES_PORTS = (
 # These give, by network, the kind of an address that no node has. Inside a subnet, it is the tools
 # container, a client or a log container; the second table is for the bridge and beyond. No such
 # address belongs on `pool`, between HAProxy and PgBouncer.
-STRANGERS = {"dcs": "tools", "pg": "tools", "front": "client", "out": "pg"}
-HOSTS = STRANGERS | {"out": "collector"}
+UNASSIGNED_KINDS = {"dcs": "tools", "pg": "tools", "front": "client", "out": "pg"}
+BRIDGE_KINDS = UNASSIGNED_KINDS | {"out": "collector"}
 # These kinds may have any address: applications, and the site's own servers (logs, alerts...).
-ELSEWHERE = ("client", "collector")
+EXTERNAL_KINDS = ("client", "collector")
 
 
 @dataclass(frozen=True)
@@ -170,7 +170,7 @@ def published(kind: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(flow.port for flow in FLOWS if flow.target == kind))
 
 
-def outside(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
+def external_servers(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
     """Return the port and address of each external server that this kind calls by IP address."""
     flows = (flow for flow in FLOWS if (flow.source, flow.target) == (kind, "collector"))
     found = ((flow.number(topology), flow.collector(topology)) for flow in flows)
@@ -193,12 +193,12 @@ def party(topology: Topology, network: str, address: IPv4Address | IPv6Address) 
         kind = kind_of(node)
         if network in ATTACHED[kind] and topology.address(node, network) == address:
             return Party(node, kind)
-    kind, host = STRANGERS.get(network, ""), HOSTS.get(network, "")
+    kind, host = UNASSIGNED_KINDS.get(network, ""), BRIDGE_KINDS.get(network, "")
     if address == topology.gateway_address(network):
         return Party("machine", host)
     if address in topology.subnets[network]:
         return Party(kind or str(address), kind)
-    return Party(str(address), host if host in ELSEWHERE else "")
+    return Party(str(address), host if host in EXTERNAL_KINDS else "")
 
 
 def match(topology: Topology, network: str, source: str, target: str, port: int) -> Flow | None:

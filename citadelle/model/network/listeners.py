@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from citadelle.model.topology import Topology
-from citadelle.model.topology.certificate_specs import WATCH, Certificate
+from citadelle.model.topology.certificate_specs import WATCH, CertificateSpec
 from citadelle.model.topology.roles import Role
 
 
@@ -24,7 +24,7 @@ class Protocol(StrEnum):
     POSTGRES = "postgres"  # an SSLRequest, then TLS
 
 
-class Demand(StrEnum):
+class ClientAuth(StrEnum):
     """Whether a listener asks for a client certificate."""
 
     REQUIRED = "exigé"  # the handshake fails without one
@@ -33,7 +33,7 @@ class Demand(StrEnum):
 
 
 @dataclass(frozen=True)
-class Place:
+class ListenAddress:
     """An address and port at which a node's listener is reached."""
 
     node: str
@@ -59,7 +59,7 @@ class Listener:
     protocol: Protocol
     server_plane: str
     client_plane: str | None
-    demand: Demand
+    client_auth: ClientAuth
     accepts: tuple[str, ...]
     guard: Role
     service: str | None = None
@@ -70,7 +70,7 @@ class Listener:
         """Tell whether the node passes TLS through to a PostgreSQL pod behind it."""
         return self.guard is Role.PG and self.kind != "pg"
 
-    def passes(self, certificate: Certificate) -> bool:
+    def passes(self, certificate: CertificateSpec) -> bool:
         """Tell whether a client with this certificate passes the handshake."""
         return certificate.plane == self.client_plane and certificate.client
 
@@ -78,24 +78,27 @@ class Listener:
         """Return the names of the client certificates that are served after the handshake."""
         return tuple(name for kind in self.accepts for name in _CLIENTS[kind](topology))
 
-    def shows(self, topology: Topology, node: str) -> tuple[str, ...]:
+    def server_certificates(self, topology: Topology, node: str) -> tuple[str, ...]:
         """Return the names of the server certificates that a node's listener may present."""
         return topology.pg if self.end_to_end else (node,)
 
-    def guards(self, topology: Topology, node: str) -> tuple[str, ...]:
+    def logging_containers(self, topology: Topology, node: str) -> tuple[str, ...]:
         """Return the containers, one of which logs a handshake refused at this node."""
-        homes = self.shows(topology, node)
+        homes = self.server_certificates(topology, node)
         return tuple(
             c.name for c in topology.containers if c.role is self.guard and c.node in homes
         )
 
-    def places(self, topology: Topology) -> tuple[Place, ...]:
+    def listen_addresses(self, topology: Topology) -> tuple[ListenAddress, ...]:
         """Return the listener's addresses: each node's own, then the published ones."""
         port = getattr(topology.settings, self.port.lower())
         return (
-            *(Place(n, topology.inside(n, self.network), port) for n in topology.of(self.kind)),
             *(
-                Place(e.node, e.host, e.port)
+                ListenAddress(n, topology.inside(n, self.network), port)
+                for n in topology.of(self.kind)
+            ),
+            *(
+                ListenAddress(e.node, e.host, e.port)
                 for e in topology.endpoints
                 if e.service == self.service
             ),
@@ -113,7 +116,7 @@ def _mutual(  # noqa: PLR0913  # a row of the table
     guard: Role,
 ) -> Listener:
     """Return a mutual TLS listener whose server and clients share one plane."""
-    tls, required = Protocol.TLS, Demand.REQUIRED
+    tls, required = Protocol.TLS, ClientAuth.REQUIRED
     return Listener(name, kind, network, port, tls, plane, plane, required, accepts, guard)
 
 
@@ -130,7 +133,7 @@ def _postgresql(
 
     A certificate alone grants nothing: the role, its address and its password are checked too.
     """
-    protocol, optional = Protocol.POSTGRES, Demand.OPTIONAL
+    protocol, optional = Protocol.POSTGRES, ClientAuth.OPTIONAL
     planes = ("server", "pg-client")
     return Listener(
         name, kind, network, port, protocol, *planes, optional, (), Role.PG, service, sources
@@ -139,7 +142,7 @@ def _postgresql(
 
 def _pgbackrest(name: str, kind: str, port: str, *, accepts: str, guard: Role) -> Listener:
     """Return a pgBackRest listener, which answers a ping without a client certificate."""
-    planes, optional = ("backup", "backup"), Demand.OPTIONAL
+    planes, optional = ("backup", "backup"), ClientAuth.OPTIONAL
     return Listener(name, kind, "pg", port, Protocol.TLS, *planes, optional, (accepts,), guard)
 
 
@@ -150,7 +153,7 @@ def _metrics(name: str, kind: str, network: str, port: str, guard: Role = Role.M
 
 def _page(service: str, kind: str, port: str, guard: Role) -> Listener:
     """Return a published HTTPS page, which asks for a password and not for a certificate."""
-    never = Demand.NEVER
+    never = ClientAuth.NEVER
     return Listener(
         service, kind, "front", port, Protocol.TLS, "admin", None, never, (), guard, service
     )
@@ -218,7 +221,7 @@ LISTENERS = (
         Protocol.POSTGRES,
         "server",
         None,
-        Demand.OPTIONAL,
+        ClientAuth.OPTIONAL,
         (),
         Role.PGBOUNCER,
         service="pooled",

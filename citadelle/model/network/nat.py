@@ -12,14 +12,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-from citadelle.model.network.flows import FLOWS, outside
+from citadelle.model.network.flows import FLOWS, external_servers
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import KINDS, kind_of
 from citadelle.model.topology.networks import ATTACHED
 
 
 @dataclass(frozen=True)
-class Entry:
+class InboundPort:
     """A pod's port that other machines use; ``names`` maps each to its node, if unambiguous."""
 
     port: int
@@ -29,7 +29,7 @@ class Entry:
 
 
 @dataclass(frozen=True)
-class Links:
+class NatRules:
     """A pod's translations and allowed egress; ``inner`` are its networks with no route out."""
 
     front: IPv4Address
@@ -38,10 +38,10 @@ class Links:
     nodes: dict[IPv4Address, IPv4Address]
     # This gives, by port, the addresses that the pod may connect to.
     ways: dict[int, list[IPv4Address]]
-    entries: tuple[Entry, ...]
+    entries: tuple[InboundPort, ...]
 
 
-def links(topology: Topology, own: str) -> Links | None:
+def rules(topology: Topology, own: str) -> NatRules | None:
     """Return the rules of a node's pod; None when none of its networks leads out."""
     kind = kind_of(own)
     leading = {"out"} | ({"front"} if topology.several else set())
@@ -58,9 +58,9 @@ def links(topology: Topology, own: str) -> Links | None:
     ways: dict[int, list[IPv4Address]] = {}
     for flow, node in calls:
         ways.setdefault(flow.number(topology), []).append(topology.seen(node, flow.network, own))
-    for port, address in outside(topology, kind) if "out" in ATTACHED[kind] else ():
+    for port, address in external_servers(topology, kind) if "out" in ATTACHED[kind] else ():
         ways.setdefault(port, []).append(address)
-    return Links(
+    return NatRules(
         topology.address(own, "front"),
         tuple(topology.subnets[network] for network in ATTACHED[kind] if network not in leading),
         {
@@ -79,7 +79,7 @@ def _on_other_machines(topology: Topology, kind: str, own: str) -> list[str]:
     return [node for node in topology.of(kind) if topology.machine(node) != machine]
 
 
-def _inbound_ports(topology: Topology, own: str) -> Iterator[Entry]:
+def _inbound_ports(topology: Topology, own: str) -> Iterator[InboundPort]:
     """Yield the pod's ports on machine-local networks, with the machines that use them."""
     flows = [f for f in FLOWS if f.target == kind_of(own) and f.source in KINDS]
     for port in dict.fromkeys(flow.port for flow in flows):
@@ -94,4 +94,4 @@ def _inbound_ports(topology: Topology, own: str) -> Iterator[Entry]:
             # With several kinds of source nodes, a machine's address does not identify one.
             known = names if len(same) == 1 else {}
             number, address = same[0].number(topology), topology.address(own, network)
-            yield Entry(number, address, tuple(names), known)
+            yield InboundPort(number, address, tuple(names), known)

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from citadelle.model.catalog import LISTING
+from citadelle.model.catalog import LISTING_DATABASE
 from citadelle.model.parsing.quoting import entry, literal
 from citadelle.model.topology import Topology
 
@@ -18,7 +18,7 @@ USUAL_POOL = 10
 
 
 @dataclass(frozen=True)
-class Entry:
+class PoolEntry:
     """A line of databases.ini: ``most`` connections in all, ``size`` per role (0: on demand)."""
 
     name: str
@@ -47,23 +47,25 @@ class Entry:
 
 
 @dataclass(frozen=True)
-class SessionRoom:
+class SessionCapacity:
     """A pooler's session connections: ``shared`` by all entries, ``ceiling`` for one entry."""
 
     shared: int
     ceiling: int
 
 
-def session_room(topology: Topology) -> SessionRoom:
+def session_capacity(topology: Topology) -> SessionCapacity:
     """Return one pooler's session capacity: the poolers split the direct connection slots."""
     s = topology.settings
     shared = max(topology.direct_connections // len(topology.pgbouncer), s.pgbouncer_pool_size)
-    return SessionRoom(shared, max(int(shared * ENTRY_SHARE), s.pool_ceiling, s.pgbouncer_sessions))
+    return SessionCapacity(
+        shared, max(int(shared * ENTRY_SHARE), s.pool_ceiling, s.pgbouncer_sessions)
+    )
 
 
 def connections_needed(topology: Topology, clients: Sequence[int]) -> int:
     """Return the PG_MAX_CONNECTIONS that lets one pooler serve these session clients by entry."""
-    capacity, now = session_room(topology), topology.settings.pg_max_connections
+    capacity, now = session_capacity(topology), topology.settings.pg_max_connections
     total, largest = (math.ceil(n / CROWDED) for n in (sum(clients), max(clients, default=0)))
     if total <= capacity.shared and largest <= capacity.ceiling:
         return now
@@ -71,9 +73,9 @@ def connections_needed(topology: Topology, clients: Sequence[int]) -> int:
     return now - topology.direct_connections + shared * len(topology.pgbouncer)
 
 
-def entries(topology: Topology) -> list[Entry]:
+def entries(topology: Topology) -> list[PoolEntry]:
     """Return the entries of databases.ini, except the one for password lookups."""
-    s, sessions = topology.settings, session_room(topology).ceiling
+    s, sessions = topology.settings, session_capacity(topology).ceiling
     found, rw, ro = [], s.haproxy_rw_port, s.haproxy_ro_port
     shared = s.pooler_connections - s.lookup_connections - s.pgbouncer_sessions
     for one in s.catalog.databases:
@@ -81,11 +83,11 @@ def entries(topology: Topology) -> list[Entry]:
         most = size or (sessions if session else shared)
         refuses = (one.session_state or s.pgbouncer_session_state) == "refus"
         found += [
-            Entry(entry(name), name, rw, session, size, most, refuses),
-            Entry(entry(name, "_ro"), name, ro, session, size, most, refuses),
-            Entry(entry(name, "_session"), name, rw, True, 0, sessions),
+            PoolEntry(entry(name), name, rw, session, size, most, refuses),
+            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, refuses),
+            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions),
         ]
     if any(role.list_databases for role in s.catalog.roles):
         # It grows on demand: Tryton opens a second connection while its first is in a transaction.
-        found.append(Entry(LISTING, LISTING, rw, False, 0, shared))
+        found.append(PoolEntry(LISTING_DATABASE, LISTING_DATABASE, rw, False, 0, shared))
     return found

@@ -45,7 +45,7 @@ def _pooler(topology: Topology, node: str) -> str:
     return next(p for p in topology.pgbouncer if topology.machine(p) == topology.machine(node))
 
 
-def given(topology: Topology, node: str) -> dict[str, object]:
+def template_values(topology: Topology, node: str) -> dict[str, object]:
     """Return the variables of the config/keepalived/ templates for a load balancer's machine."""
     s, ranked = topology.settings, sorted(topology.vip_nodes, key=topology.is_remote)
     leads = forwards(topology, node)

@@ -20,7 +20,7 @@ METHODS = ("scram-sha-256", "cert", "reject")
 OPTIONS = ("clientcert=verify-ca", "clientcert=verify-full")
 
 
-def lines(value: str) -> tuple[str, ...]:
+def parse(value: str) -> tuple[str, ...]:
     """Parse semicolon-separated rules; raise ValueError, in French, for a weak or invalid one."""
     found = (" ".join(line.split()) for line in value.split(";"))
     return tuple(_line(line) for line in found if line)

@@ -32,7 +32,7 @@ def libc(name: str, encoding: str) -> str:
     return next((f"{one}.{charset}" for one in known if one.lower() == _stem(name).lower()), "")
 
 
-def letters(encoding: str) -> str:
+def default_ctype(encoding: str) -> str:
     """Return an LC_CTYPE in which accented letters are letters, as pg_trgm needs; else C."""
     return libc("C.UTF-8", encoding) or libc("fr_FR", encoding) or "C"
 

@@ -55,7 +55,7 @@ def userlist(value: str) -> str:
     return value.replace('"', '""')
 
 
-def written(value: str) -> list[str]:
+def escaped_forms(value: str) -> list[str]:
     """Return a secret, raw and as files, SQL and messages escape it, longest form first."""
     found = {
         value,

@@ -95,10 +95,10 @@ WORDS = {
 LARGEST = 2**31 - 1
 
 
-def settings(value: str) -> Chosen:
+def parse(value: str) -> Chosen:
     """Return normalised names and values; raise ValueError, in French, for a refused one."""
     found: dict[str, str] = {}
-    for name, wanted in pg_values.pairs(value):
+    for name, wanted in pg_values.parse_pairs(value):
         if reason := refusal(name):
             raise ValueError(f"« {name} » {reason}")
         pattern, reason = REFUSED_VALUES.get(name, ("", ""))
@@ -131,7 +131,13 @@ def _for_patroni(name: str, value: str) -> str:
     if name not in NUMBERS:
         return value
     least, sized = NUMBERS[name][1], name == "wal_keep_size"
-    number = pg_values.size(value, MIB) // MIB if sized else int(value) if value.isdecimal() else -1
+    number = (
+        pg_values.parse_size(value, MIB) // MIB
+        if sized
+        else int(value)
+        if value.isdecimal()
+        else -1
+    )
     if not least <= number <= LARGEST:
         wanted = f"une taille, {least}MB" if sized else f"un entier, {least}"
         raise ValueError(f"« {name}={value} » : attendu {wanted} au moins")

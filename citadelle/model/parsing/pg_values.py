@@ -38,7 +38,7 @@ DURATION = re.compile(r"\w*(time|timeout|delay|interval|duration|warning)(_\w+)?
 SWITCHES = {"oui": "on", "vrai": "on", "non": "off", "faux": "off"}
 
 
-def pairs(text: str) -> Iterator[tuple[str, str]]:
+def parse_pairs(text: str) -> Iterator[tuple[str, str]]:
     """Yield the names and values of a semicolon-separated list; raise ValueError, in French."""
     rest = re.sub(r"\A[\s;]+", "", text)
     while rest:
@@ -66,7 +66,7 @@ def _canonical(name: str, value: str) -> str:
     return "".join(found[1].split()).replace(",", ".") + unit
 
 
-def written(chosen: Iterable[tuple[str, str]]) -> str:
+def format_pairs(chosen: Iterable[tuple[str, str]]) -> str:
     """Format names and values as the text that :func:`parse_pairs` reads back."""
 
     def word(value: str) -> str:
@@ -80,7 +80,7 @@ def is_number(value: str) -> bool:
     return bool(re.fullmatch(NUMBER, value))
 
 
-def size(value: str, unit: int) -> int:
+def parse_size(value: str, unit: int) -> int:
     """Return a size in bytes, negative if it is invalid; a bare number counts in ``unit``."""
     found = re.fullmatch(rf"({NUMBER})({'|'.join(BYTES)})?", value)
     return int(min(float(found[1]) * BYTES.get(found[2], unit), 2**63)) if found else -1

@@ -53,7 +53,7 @@ MB = Unit(" Mio", {word: n / BYTES["m"] for word, n in BYTES.items()}, " (unité
 SECONDS, MINUTES, DAYS = _time("secondes"), _time("minutes"), _time("jours")
 
 
-def whole(value: str, low: int, high: int, unit: Unit) -> int:
+def parse_quantity(value: str, low: int, high: int, unit: Unit) -> int:
     """Parse a whole number of ``unit`` within bounds; raise ValueError, in French, otherwise."""
     number = _number(value, unit)
     if number is None or not low <= number <= high:

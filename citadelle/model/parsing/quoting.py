@@ -19,12 +19,12 @@ def identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def listed(names: Iterable[str]) -> str:
+def format_list(names: Iterable[str]) -> str:
     """Format names as the value of a list setting such as search_path."""
     return ", ".join(one if re.fullmatch(r"[a-z0-9_$]+", one) else identifier(one) for one in names)
 
 
-def unlisted(value: str) -> list[str]:
+def parse_list(value: str) -> list[str]:
     """Split a list setting as PostgreSQL does: names are lower-cased unless quoted."""
     items = (item.strip() for item in re.findall(r'(?:"[^"]*"|[^,])+', value) or [""])
     return [one[1:-1].replace('""', '"') if one.startswith('"') else one.lower() for one in items]

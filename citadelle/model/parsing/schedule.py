@@ -18,9 +18,7 @@ TYPES |= {kind: kind for kind in BACKUP_TYPES.values()}
 TYPES |= {"differential": "diff", "incremental": "incr"}
 CLOCK = r"(?P<hour>\d{1,2}) ?([h:]|heures?) ?(?P<minute>\d{2})?(:(?P<second>\d{2}))?"
 WEEKLY = rf"(le |chaque |tous les )?(?P<day>{'|'.join(DAYS)})s?"
-APPOINTMENT = re.compile(
-    rf"(?P<kind>{'|'.join(TYPES)}) (chaque jour|tous les jours|{WEEKLY}) (a )?{CLOCK}"
-)
+JOB = re.compile(rf"(?P<kind>{'|'.join(TYPES)}) (chaque jour|tous les jours|{WEEKLY}) (a )?{CLOCK}")
 LENGTHS = {
     **dict.fromkeys(("jour", "j", "day", "d"), 1),
     **dict.fromkeys(("semaine", "sem", "week", "w"), 7),
@@ -31,7 +29,7 @@ SPAN = re.compile(rf"(\d{{1,4}}) ?({'|'.join(LENGTHS)})s?")
 
 
 @dataclass(frozen=True)
-class Appointment:
+class ScheduledJob:
     """A backup job that runs every day, or on one day of the week (0 is Monday)."""
 
     kind: str
@@ -43,33 +41,33 @@ class Appointment:
         return f"{self.kind} {'*' if self.day is None else self.day} {self.at:%H:%M}"
 
 
-def schedule(text: str) -> tuple[Appointment, ...]:
+def parse_schedule(text: str) -> tuple[ScheduledJob, ...]:
     """Parse the jobs of BACKUP_SCHEDULE; raise ValueError, in French, for an invalid one."""
-    found = tuple(_appointment(item.strip()) for item in re.split("[,;]", text) if item.strip())
+    found = tuple(_job(item.strip()) for item in re.split("[,;]", text) if item.strip())
     if "full" not in {one.kind for one in found}:
         raise ValueError("aucune sauvegarde « complète » : les autres s'appuient sur elle")
     return found
 
 
-def drill(text: str) -> Appointment | None:
+def parse_job(text: str) -> ScheduledJob | None:
     """Parse BACKUP_DRILL or BACKUP_VERIFY as a job of kind ``full``; « jamais » gives None."""
     words = folded(text)
     if SYNONYMS.get(words, words) in ("jamais", "non"):
         return None
     try:
-        return _appointment(f"complète {words}")
+        return _job(f"complète {words}")
     except ValueError:
         raise ValueError(
             f"« {text} » : attendu « le lundi à 5 h », « chaque jour à 5 h » ou « jamais »"
         ) from None
 
 
-def _appointment(text: str) -> Appointment:
-    found = APPOINTMENT.fullmatch(folded(text))
+def _job(text: str) -> ScheduledJob:
+    found = JOB.fullmatch(folded(text))
     if found is None:
         raise ValueError(f"« {text} » : attendu « complète le dimanche à 2 h », ou « chaque jour »")
     day = DAYS.index(found["day"]) if found["day"] else None
-    return Appointment(TYPES[found["kind"]], day, _clock(found))
+    return ScheduledJob(TYPES[found["kind"]], day, _clock(found))
 
 
 def _clock(found: re.Match[str]) -> time:
@@ -82,7 +80,7 @@ def _clock(found: re.Match[str]) -> time:
         ) from None
 
 
-def span(text: str) -> int:
+def parse_days(text: str) -> int:
     """Convert « 4 semaines » to days; a month counts 31, so that no period falls short."""
     found = SPAN.fullmatch(folded(text))
     if found is None or not int(found[1]):
@@ -90,7 +88,7 @@ def span(text: str) -> int:
     return int(found[1]) * LENGTHS[found[2]]
 
 
-def zone(text: str) -> str:
+def parse_time_zone(text: str) -> str:
     """Return the name of a time zone that this machine knows."""
     try:
         return ZoneInfo(text).key

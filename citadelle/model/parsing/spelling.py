@@ -61,7 +61,7 @@ def folded(text: str) -> str:
     return " ".join("".join(one for one in letters if not unicodedata.combining(one)).split())
 
 
-def chosen(value: str, choices: Collection[str]) -> str:
+def parse_choice(value: str, choices: Collection[str]) -> str:
     """Return the choice that a word or its synonym means; else raise ValueError, in French."""
     word, known = folded(value), {folded(choice): choice for choice in choices}
     if found := known.get(word) or known.get(SYNONYMS.get(word, "")):

@@ -34,7 +34,7 @@ SQL_NAME = re.compile(r"[a-z][a-z0-9_]*")
 TAKEN_DATABASES = hba_lines.KEYWORDS | {"postgres", "template0", "template1", "pgbouncer"}
 # An application's role has two more accounts with these suffixes: one with the same privileges, and
 # one that is read-only.
-SECOND, READER = "_bis", "_lecture"
+SECOND_SUFFIX, READER_SUFFIX = "_bis", "_lecture"
 # The mixed workload creates and drops these; no application's name may have their prefix.
 WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
 # This matches the end of a package name after « postgresql-17- » (Debian Policy, 5.6.7).
@@ -196,7 +196,7 @@ def password() -> Any:  # noqa: ANN401  # a dataclass field
 
 def integer(low: int, high: int, unit: quantities.Unit = quantities.COUNT) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a whole number within bounds, both included."""
-    return kind("integer", lambda value: quantities.whole(value, low, high, unit))
+    return kind("integer", lambda value: quantities.parse_quantity(value, low, high, unit))
 
 
 def port(place: str, low: int = 1024) -> Any:  # noqa: ANN401  # a dataclass field
@@ -223,7 +223,7 @@ def _bounded(value: str, low: int, high: int) -> int:
 
 def choice(*choices: str) -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for one of the given words."""
-    return kind("choice", lambda value: spelling.chosen(value, choices))
+    return kind("choice", lambda value: spelling.parse_choice(value, choices))
 
 
 ALL_TABLES = "toutes"
@@ -247,29 +247,29 @@ def tables() -> Any:  # noqa: ANN401  # a dataclass field
 
 def backup_schedule() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for the schedule of the backups."""
-    return kind("schedule", schedule.schedule)
+    return kind("schedule", schedule.parse_schedule)
 
 
-def drill() -> Any:  # noqa: ANN401  # a dataclass field
+def scheduled_job() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for the time of one recurring job, or « jamais »."""
-    return kind("drill", schedule.drill)
+    return kind("drill", schedule.parse_job)
 
 
-def span() -> Any:  # noqa: ANN401  # a dataclass field
+def duration_in_days() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for a duration in days, weeks, months or years."""
-    return kind("span", schedule.span)
+    return kind("span", schedule.parse_days)
 
 
 def time_zone() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for the time zone in which operators write times."""
-    return kind("zone", schedule.zone)
+    return kind("zone", schedule.parse_time_zone)
 
 
 def postgresql_settings() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for semicolon-separated PostgreSQL settings, possibly none."""
-    return kind("settings", pg_settings.settings)
+    return kind("settings", pg_settings.parse)
 
 
 def hba_rules() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for semicolon-separated pg_hba.conf rules, possibly none."""
-    return kind("hba", hba_lines.lines)
+    return kind("hba", hba_lines.parse)

@@ -14,7 +14,7 @@ from ipaddress import IPv4Interface, IPv4Network
 from citadelle.model.catalog import SESSION_STATES, Catalog, Database
 from citadelle.model.parsing import network_variables, variables
 from citadelle.model.parsing.quantities import DAYS, MB, MINUTES, SECONDS
-from citadelle.model.parsing.schedule import Appointment
+from citadelle.model.parsing.schedule import ScheduledJob
 from citadelle.model.parsing.variables import Secret
 
 # A pooler has this many connections for password lookups; each is a round trip to the primary.
@@ -167,10 +167,10 @@ class Settings:
 
     succession_seconds: int = variables.integer(0, 300, SECONDS)
 
-    backup_schedule: tuple[Appointment, ...] = variables.backup_schedule()
-    backup_drill: Appointment | None = variables.drill()
-    backup_verify: Appointment | None = variables.drill()
-    backup_keep: int = variables.span()
+    backup_schedule: tuple[ScheduledJob, ...] = variables.backup_schedule()
+    backup_drill: ScheduledJob | None = variables.scheduled_job()
+    backup_verify: ScheduledJob | None = variables.scheduled_job()
+    backup_keep: int = variables.duration_in_days()
     backup_archive_seconds: int = variables.integer(10, 3600, SECONDS)
     backup_min_free_mb: int = variables.integer(0, 999999999, MB)
     backup_queue_mb: int = variables.integer(64, 1048576, MB)
@@ -196,7 +196,7 @@ class Settings:
     def catalog(self) -> Catalog:
         """Every application's database and role: those of ``.env``, then of ``databases.yml``."""
         first = Database(self.app_database, self.app_user, audited=self.audited)
-        return self.declared.over((first, *(Database(n, n) for n in self.extra_databases)))
+        return self.declared.merged_over((first, *(Database(n, n) for n in self.extra_databases)))
 
     @property
     def databases(self) -> dict[str, str]:
@@ -255,7 +255,7 @@ class Settings:
         """
         return self.pg_max_connections * 3 // 2
 
-    def certified(self, prefix: str) -> str:
+    def certificate_name(self, prefix: str) -> str:
         """Return the name that a server's certificate must bear: its _NAME, else its DNS name."""
         address, name = (str(getattr(self, f"{prefix}_{end}")) for end in ("address", "name"))
         default = COLLECTOR if prefix == "syslog" else ""

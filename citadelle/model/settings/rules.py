@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from citadelle.model.parsing.network_variables import is_loopback
 from citadelle.model.parsing.quoting import ENTRIES
-from citadelle.model.parsing.variables import READER, SECOND, WORKLOAD_DATABASES
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX, WORKLOAD_DATABASES
 from citadelle.model.settings import KINDS, Settings, tuning
 
 # A session that has read the whole catalog takes the first amount (5.6 MiB measured); the second is
@@ -113,7 +113,11 @@ def _sessions_leave_transactions(s: Settings) -> Iterator[str]:
 def _database_names_are_distinct(s: Settings) -> Iterator[str]:
     """Refuse name clashes: each database has a role of its name, and three PgBouncer entries."""
     users, more = _group(s, "user").values(), s.extra_databases
-    others = {f"{role}{suffix}" for role in (s.app_user, *more) for suffix in (SECOND, READER)}
+    others = {
+        f"{role}{suffix}"
+        for role in (s.app_user, *more)
+        for suffix in (SECOND_SUFFIX, READER_SUFFIX)
+    }
     for name in others & {*users, *more}:
         yield f"« {name} » est le nom d'un autre compte d'une base (« invoke db.password »)"
     shown = Counter(f"{name}{suffix}" for name in (s.app_database, *more) for suffix in ENTRIES)
@@ -152,7 +156,7 @@ def _servers_are_fully_configured(s: Settings) -> Iterator[str]:
     }
     for prefix, (address, needed) in servers.items():
         for name in needed if address else ():
-            named = name == "NAME" and s.certified(prefix.lower())
+            named = name == "NAME" and s.certificate_name(prefix.lower())
             if not (named or getattr(s, f"{prefix}_{name}".lower())):
                 yield f"{prefix}_ADDRESS est défini, {prefix}_{name} est vide"
 
@@ -175,8 +179,8 @@ def _mail_is_complete(s: Settings) -> Iterator[str]:
     if s.alert_mail_user and s.alert_mail_password is None:
         yield "ALERT_MAIL_USER est défini, ALERT_MAIL_PASSWORD est vide"
     one, other = s.alert_mail_address, s.alert_webhook_address
-    name = s.certified("alert_mail")
-    if one and other and one != other and name == s.certified("alert_webhook"):
+    name = s.certificate_name("alert_mail")
+    if one and other and one != other and name == s.certificate_name("alert_webhook"):
         yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {name} : un nom, deux adresses"
 
 

@@ -49,7 +49,7 @@ def count(s: Settings, name: str, default: int = 0) -> int:
 
 def size(s: Settings, name: str, unit: int, default: int = 0) -> int:
     """Return a setting in bytes; ``unit`` is that of a bare number."""
-    found = pg_values.size(dict(s.pg_settings).get(name, ""), unit)
+    found = pg_values.parse_size(dict(s.pg_settings).get(name, ""), unit)
     return default if found < 0 else found
 
 
@@ -90,7 +90,7 @@ def more_shared_mb(s: Settings) -> int:
     return (holders * each + tables + caches + size(s, "min_dynamic_shared_memory", MIB)) // MIB
 
 
-def oversized(s: Settings) -> Iterator[str]:
+def memory_warnings(s: Settings) -> Iterator[str]:
     """Yield a French warning for each memory setting that the container cannot fully honour.
 
     These settings are upper bounds that small queries never reach, so they are not refused.

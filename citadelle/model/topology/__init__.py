@@ -11,7 +11,7 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology.endpoints import Endpoint, published_endpoints
 from citadelle.model.topology.inventory import Inventory, kind_of
 from citadelle.model.topology.machine import LocatedName, Machine
-from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, subnets
+from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, split_subnet
 from citadelle.model.topology.roles import COPY, OPERATOR, Container, Role
 
 # This covers PostgreSQL's eight reserved connections (config/patroni/patroni.yml.j2) and a margin.
@@ -157,7 +157,7 @@ class Topology:
     @cached_property
     def subnets(self) -> dict[str, IPv4Network]:
         """The subnet of each network."""
-        return subnets(self.settings.subnet)
+        return split_subnet(self.settings.subnet)
 
     def networks(self, kind: str) -> tuple[str, ...]:
         """Return the engine networks of a kind of node; on several machines, `front` is added."""

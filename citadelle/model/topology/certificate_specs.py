@@ -50,7 +50,7 @@ WATCH = "watch"
 
 
 @dataclass(frozen=True)
-class Certificate:
+class CertificateSpec:
     """One certificate to issue.
 
     ``common_name`` may be empty: on plane ``dcs-client`` it must be, because etcd takes a
@@ -70,7 +70,7 @@ class Certificate:
 
 
 @cache
-def certificates(topology: Topology) -> tuple[Certificate, ...]:
+def certificates(topology: Topology) -> tuple[CertificateSpec, ...]:
     """Return every certificate of the cluster, in the order of the planes."""
     return (
         *_dcs(topology),
@@ -85,7 +85,7 @@ def certificates(topology: Topology) -> tuple[Certificate, ...]:
     )
 
 
-def _dcs(topology: Topology) -> list[Certificate]:
+def _dcs(topology: Topology) -> list[CertificateSpec]:
     rows = []
     for node in topology.etcd:
         names = (node, ETCD_PEER_NAME)
@@ -105,7 +105,7 @@ def _dcs(topology: Topology) -> list[Certificate]:
     return [*rows, _client("dcs-client", "operator", "", TOOLS, "dcs-client")]
 
 
-def _rest(topology: Topology) -> list[Certificate]:
+def _rest(topology: Topology) -> list[CertificateSpec]:
     rows = []
     for node in topology.pg:
         gateway = f"{node}-gw"
@@ -120,7 +120,7 @@ def _rest(topology: Topology) -> list[Certificate]:
     return [*rows, _client("rest", "operator", "operator", TOOLS, "rest-client")]
 
 
-def _tunnel(topology: Topology) -> list[Certificate]:
+def _tunnel(topology: Topology) -> list[CertificateSpec]:
     return [
         *(
             _server("tunnel", node, (node,), (), f"{node}-gw", "tunnel-server")
@@ -130,7 +130,7 @@ def _tunnel(topology: Topology) -> list[Certificate]:
     ]
 
 
-def _server_plane(topology: Topology) -> list[Certificate]:
+def _server_plane(topology: Topology) -> list[CertificateSpec]:
     """Return the only certificates that applications see.
 
     PostgreSQL carries every name under which its clients reach HAProxy, because their TLS
@@ -148,7 +148,7 @@ def _server_plane(topology: Topology) -> list[Certificate]:
     ]
 
 
-def _admin(topology: Topology) -> list[Certificate]:
+def _admin(topology: Topology) -> list[CertificateSpec]:
     """Return the certificates of HAProxy's administration pages.
 
     They are not in plane ``server``: with such a certificate and the same names, a compromised load
@@ -158,16 +158,16 @@ def _admin(topology: Topology) -> list[Certificate]:
     return [_server("admin", n, (n, *dns), ips, n, "admin-server") for n in topology.haproxy]
 
 
-def _syslog(topology: Topology) -> list[Certificate]:
+def _syslog(topology: Topology) -> list[CertificateSpec]:
     """Return the syslog senders' certificates, and one for a collector that lacks its own."""
-    name = topology.settings.certified("syslog")
+    name = topology.settings.certificate_name("syslog")
     return [
         _server("syslog", "collector", (name,), (), TOOLS, "collector"),
         *(_client("syslog", node, node, f"{node}-log", "syslog-client") for node in topology.pg),
     ]
 
 
-def _backup(topology: Topology) -> list[Certificate]:
+def _backup(topology: Topology) -> list[CertificateSpec]:
     """Return pgBackRest's certificates: each side has one as a server and one as a client."""
     rows = []
     for node in topology.pg if topology.backup else ():
@@ -183,7 +183,7 @@ def _backup(topology: Topology) -> list[Certificate]:
     return rows
 
 
-def _watch(topology: Topology) -> list[Certificate]:
+def _watch(topology: Topology) -> list[CertificateSpec]:
     """Return the certificates of the exporters, and of the monitoring node in each plane."""
     rows = [
         _server("admin", c.node, (c.node,), (), c.name, "metrics-server")
@@ -217,7 +217,7 @@ def _published(topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
     return dns, ips
 
 
-def _pg_clients(topology: Topology) -> list[Certificate]:
+def _pg_clients(topology: Topology) -> list[CertificateSpec]:
     """Return the certificates of PostgreSQL's own clients: the CN is the database role."""
     s = topology.settings
     rows = []
@@ -244,8 +244,8 @@ def _server_and_client(  # noqa: PLR0913  # a row of the table
     file: str,
     *,
     ips: tuple[str, ...] = (),
-) -> Certificate:
-    return Certificate(plane, name, common_name, dns, ips, True, True, container, file)
+) -> CertificateSpec:
+    return CertificateSpec(plane, name, common_name, dns, ips, True, True, container, file)
 
 
 def _server(
@@ -255,9 +255,9 @@ def _server(
     ips: tuple[str, ...],
     container: str,
     file: str,
-) -> Certificate:
-    return Certificate(plane, name, name, dns, ips, True, False, container, file)
+) -> CertificateSpec:
+    return CertificateSpec(plane, name, name, dns, ips, True, False, container, file)
 
 
-def _client(plane: str, name: str, common_name: str, container: str, file: str) -> Certificate:
-    return Certificate(plane, name, common_name, (name,), (), False, True, container, file)
+def _client(plane: str, name: str, common_name: str, container: str, file: str) -> CertificateSpec:
+    return CertificateSpec(plane, name, common_name, (name,), (), False, True, container, file)

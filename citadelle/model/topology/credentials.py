@@ -19,7 +19,7 @@ from citadelle.model.topology.roles import Role
 # Patroni logs in to etcd as this user, whose rights are limited to the cluster's prefix.
 PATRONI_USER = "patroni"
 # A key has no user.
-NOBODY = "–"
+NO_USER = "–"
 # The backup agents use this PostgreSQL role; it has no password and logs in only by their socket.
 BACKUP_ROLE = "citadelle_backup"
 # These are all the listeners that check a password; most also check a certificate.
@@ -89,25 +89,25 @@ CREDENTIALS = (
     # Hashed in web.yml.
     Credential("WATCH_USER", "WATCH_PASSWORD", ("watch",), (), rolling=True),
     Credential("root", "ETCD_ROOT_PASSWORD", ("etcd",), (Role.TOOLS,)),
-    Credential(NOBODY, "BACKUP_KEY", ("repository",), (Role.BACKUP, Role.JOBS, Role.COPY)),
+    Credential(NO_USER, "BACKUP_KEY", ("repository",), (Role.BACKUP, Role.JOBS, Role.COPY)),
     Credential(PATRONI_USER, "ETCD_PATRONI_PASSWORD", ("etcd",), (Role.PG, Role.TOOLS)),
 )
 
 
 # Passwords of servers outside the cluster, and the one role that uses each.
-LENT = dict.fromkeys(
+EXTERNAL_SECRETS = dict.fromkeys(
     ("ALERT_MAIL_PASSWORD", "ALERT_WEBHOOK_PATH", "ALERT_WEBHOOK_TOKEN"), Role.ALERTS
 ) | {"BACKUP_S3_SECRET": Role.S3, "LDAP_BIND_PASSWORD": Role.PG}
 
 
 def held_by(role: Role) -> frozenset[str]:
     """Return the secrets that the delivered files of a role hold in clear."""
-    lent = (name for name, holder in LENT.items() if role is holder)
+    lent = (name for name, holder in EXTERNAL_SECRETS.items() if role is holder)
     return frozenset((*(c.secret for c in CREDENTIALS if role in c.holders), *lent))
 
 
 # These secrets cannot be changed without the old value; each has what a new one would break.
-KEPT = {
+IRREPLACEABLE = {
     "ETCD_ROOT_PASSWORD": "etcd refuserait tout",
     "BACKUP_KEY": "le dépôt des sauvegardes ne s'ouvrirait plus",
 }

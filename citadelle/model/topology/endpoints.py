@@ -17,7 +17,7 @@ PUBLISHED = {
 }
 
 
-def inner(service: str) -> str:
+def container_port_variable(service: str) -> str:
     """Return the variable of the container port behind a service's published ports."""
     return PUBLISHED[service][0].replace("published_ports", "port").upper()
 
@@ -47,7 +47,7 @@ def published_endpoints(settings: Settings, inventory: Inventory) -> tuple[Endpo
         return tuple(
             Endpoint(service, node.name, inventory.machine(node.name).address, port)
             for service, (_, kind) in PUBLISHED.items()
-            for port in [getattr(settings, inner(service).lower())]
+            for port in [getattr(settings, container_port_variable(service).lower())]
             for node in inventory.of(kind)
         )
     bind = settings.bind_address

@@ -47,7 +47,7 @@ def _kinds() -> str:
     return f"{', '.join(KINDS[:-1])} ou {KINDS[-1]}"
 
 
-def reserved(kind: str) -> tuple[str, ...]:
+def possible_names(kind: str) -> tuple[str, ...]:
     """Return every name that a node of this kind may ever have.
 
     A configuration that lists them all does not change when a node joins later.
@@ -270,7 +270,7 @@ def _is_name(found: object) -> bool:
     return isinstance(found, str) and is_host_name(found)
 
 
-def fill(example: str, changes: Mapping[str, object]) -> str:
+def fill_example(example: str, changes: Mapping[str, object]) -> str:
     """Return an example's text with new values for some keys; None removes a key.
 
     A node that the example lacks is appended to the last machine's nodes.

@@ -23,7 +23,7 @@ FIRST_HOST = {"etcd": 11, "pg": 21, "haproxy": 31, "pgbouncer": 41, "tools": 51,
 FIRST_HOST |= {"watch": 71, "import": 81}
 
 
-def subnets(subnet: IPv4Network) -> dict[str, IPv4Network]:
+def split_subnet(subnet: IPv4Network) -> dict[str, IPv4Network]:
     """Split SUBNET into one /24 per network; `pool` and the small `out` share one."""
     dcs, pg, shared, front = subnet.subnets(new_prefix=24)
     pool, out = shared.subnets()

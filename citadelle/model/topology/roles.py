@@ -61,7 +61,7 @@ UID = {
 READ_AS_ROOT = (Role.GATEWAY, Role.HOLDER, Role.GUARD, Role.IMPORT)
 
 
-def reader(role: Role) -> int:
+def files_uid(role: Role) -> int:
     """Return the uid that owns, and alone reads, the delivered files of a role."""
     return 0 if role in READ_AS_ROOT else UID[role]
 
@@ -76,7 +76,7 @@ class Container:
 
 
 # These have their own network namespace beside the pod, which leads only to the site's servers.
-OUTWARD = (Role.LOG, Role.MIRROR, Role.S3, Role.IMPORT)
+EGRESS_ROLES = (Role.LOG, Role.MIRROR, Role.S3, Role.IMPORT)
 # This container only runs during an operator's command (`invoke etcdctl`, `patronictl`, `bench`).
 OPERATOR = Container(TOOLS, Role.TOOLS, TOOLS)
 # `invoke restore` starts this restored copy beside the cluster, on the repository's machine.

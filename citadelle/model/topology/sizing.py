@@ -183,5 +183,5 @@ def variables(proposed: Settings, advice: Iterable[Advice]) -> dict[str, str]:
     changed = {one.name: one.proposed for one in advice if one.proposed != one.current}
     found = {name: value for name, value in changed.items() if name.isupper()}
     if found != changed:
-        found["PG_SETTINGS"] = pg_values.written(proposed.pg_settings)
+        found["PG_SETTINGS"] = pg_values.format_pairs(proposed.pg_settings)
     return found

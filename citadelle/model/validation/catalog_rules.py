@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.model.catalog import SHARED, Database, Profile, Role, refusal
+from citadelle.model.catalog import GROUP_PROFILES, Database, Profile, Role, refusal
 from citadelle.model.network import directory
 from citadelle.model.parsing import quoting
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
@@ -21,7 +21,7 @@ PACKAGES |= dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), "po
 DIRECT = 20
 
 
-def refused(topology: Topology) -> Iterator[str]:
+def errors(topology: Topology) -> Iterator[str]:
     """Yield every error, with its line in ``databases.yml`` where it has one."""
     s = topology.settings
     shown: dict[str, str] = {}
@@ -34,7 +34,7 @@ def refused(topology: Topology) -> Iterator[str]:
             refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
         )
     yield from _derived_name_clashes(s)
-    yield from directory.refused(s)
+    yield from directory.errors(s)
     yield from _connections(topology)
 
 
@@ -130,7 +130,7 @@ def _memberships(s: Settings, role: Role) -> Iterator[str]:
 def _derived_name_clashes(s: Settings) -> Iterator[str]:
     """Yield an error for each role named like a database's group role or extra account."""
     catalog = s.catalog
-    taken = {one.holder(p) for one in catalog.databases for p in SHARED}
+    taken = {one.group_role(p) for one in catalog.databases for p in GROUP_PROFILES}
     taken |= {name for role in catalog.roles for name in {*catalog.accounts(role)} - {role.name}}
     for role in catalog.roles:
         if role.name in taken:

@@ -24,7 +24,7 @@ DIRECT_MINIMUM = 10
 FEW_DATACENTERS = 3
 
 
-def refused(topology: Topology) -> Iterator[str]:
+def errors(topology: Topology) -> Iterator[str]:
     """Yield, in French, each error with its line and its reason."""
     if problems := [p for rule in COUNTED for p in rule(topology)]:
         yield from problems
@@ -32,11 +32,11 @@ def refused(topology: Topology) -> Iterator[str]:
     for rule in REFUSED:
         yield from rule(topology)
     if len(topology.machines) > 1:
-        yield from machine_rules.refused(topology)
-    yield from machine_rules.virtual_address(topology)
+        yield from machine_rules._multi_machine_errors(topology)
+    yield from machine_rules._virtual_address_errors(topology)
 
 
-def warned(topology: Topology) -> Iterator[str]:
+def warnings(topology: Topology) -> Iterator[str]:
     """Yield, in French, the allowed choices that have a cost the operator must know."""
     for rule in WARNED:
         yield from rule(topology)
@@ -299,5 +299,5 @@ WARNED = (
     _preferred_datacenter_alone_takes_over,
     _endpoints_are_in_each_site,
     _synchronous_link_costs,
-    lambda topology: tuning.oversized(topology.settings),
+    lambda topology: tuning.memory_warnings(topology.settings),
 )

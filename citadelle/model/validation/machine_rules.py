@@ -10,13 +10,13 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import KINDS, TITLES, kind_of, refusal
 
 
-def refused(topology: Topology) -> Iterator[str]:
+def _multi_machine_errors(topology: Topology) -> Iterator[str]:
     """Yield the errors that only an inventory of several machines can have."""
     yield from _machines_are_distinct(topology)
     yield from _ports_are_distinct(topology)
 
 
-def virtual_address(topology: Topology) -> Iterator[str]:
+def _virtual_address_errors(topology: Topology) -> Iterator[str]:
     """Yield the reasons why VIRTUAL_ADDRESS could not fail over between two machines."""
     if (wanted := topology.settings.virtual_address) is None:
         return

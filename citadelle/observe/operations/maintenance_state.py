@@ -66,7 +66,7 @@ def refuse(cluster: Cluster, node: str = "") -> None:
     except CitadelleError:  # a repair may be what etcd needs
         return
     drained = [one for one in state.nodes(cluster.topology) if node in ("", one)] if state else []
-    if drained and not containers.silent(cluster, drained):
+    if drained and not containers.unreachable(cluster, drained):
         raise CitadelleError(f"{state}. Rien n'a été touché.")
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.confined import owned
-from citadelle.machines.data_volumes import DATA, within
+from citadelle.machines.data_volumes import DATA, run_on_node
 from citadelle.model.cluster import Cluster
 
 RECORD = f"{DATA}/restauration-inachevee"
@@ -31,7 +31,7 @@ def read(cluster: Cluster) -> Record:
     """Return the record."""
     if f"{cluster.name}_data-{node(cluster)}" not in owned(cluster, "volume"):
         return Record("", "")
-    said = within(cluster, node(cluster), f"[ ! -e {RECORD} ] || cat {RECORD}")
+    said = run_on_node(cluster, node(cluster), f"[ ! -e {RECORD} ] || cat {RECORD}")
     stage, _, request = said.partition(" ")
     return Record(stage, request)
 
@@ -40,7 +40,7 @@ def write(cluster: Cluster, stage: str, request: str = "") -> None:
     """Record a stage; none ends the restore."""
     text = shlex.quote(f"{stage} {request}")
     script = f"printf %s {text} > {RECORD}.new; sync {RECORD}.new; mv {RECORD}.new {RECORD}"
-    within(cluster, node(cluster), script if stage else f"rm -f {RECORD}")
+    run_on_node(cluster, node(cluster), script if stage else f"rm -f {RECORD}")
 
 
 def refuse(cluster: Cluster) -> None:

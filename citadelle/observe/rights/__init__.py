@@ -17,7 +17,7 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import quoting
 from citadelle.observe.rights import hba_rules
-from citadelle.observe.rights.hba_rules import Line
+from citadelle.observe.rights.hba_rules import HbaRule
 
 POOLER_HBA = "/etc/citadelle/pgbouncer_hba.conf"
 EVERYTHING = "tout"
@@ -124,7 +124,7 @@ class Account:
 def review(cluster: Cluster, leader: str, on_database: Callable[[str], None]) -> list[Account]:
     """Return every account, sorted by name; ``on_database`` is called before each database."""
     found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
-    sources = _Sources(cluster, hba_rules.lines(found["hba"]), _pooler_lines(cluster))
+    sources = _Sources(cluster, hba_rules.parse(found["hba"]), _pooler_lines(cluster))
     held = {}
     for database in found["databases"]:
         on_database(database)
@@ -154,22 +154,22 @@ def _rights(cluster: Cluster, leader: str, database: str) -> dict[int, list[Righ
     return found
 
 
-def _pooler_lines(cluster: Cluster) -> list[Line]:
+def _pooler_lines(cluster: Cluster) -> list[HbaRule]:
     """Return the hba rules of the first pooler that answers; PostgreSQL cannot see its clients."""
     for pooler in cluster.pgbouncer:
         try:
             text = engine.execute(cluster.topology.container(pooler), "cat", POOLER_HBA)
         except CitadelleError:
             continue
-        return hba_rules.lines(text)
+        return hba_rules.parse(text)
     raise CitadelleError("Aucun PgBouncer ne dit qui il admet : « invoke status ».")
 
 
 @dataclass(frozen=True)
 class _Sources:
     cluster: Cluster
-    server: list[Line]
-    pooler: list[Line]
+    server: list[HbaRule]
+    pooler: list[HbaRule]
 
     def of(self, account: dict[str, Any], database: str) -> Iterator[str]:
         """Yield the addresses from which an account can connect to a database, with the method."""
@@ -177,17 +177,17 @@ class _Sources:
         name, usable = account["name"], account["password"] and not account["expired"]
         found = [
             line
-            for line in hba_rules.ways(self.server, name, account["groups"], [database])
+            for line in hba_rules.matching(self.server, name, account["groups"], [database])
             if usable or line.method != "scram-sha-256"
         ]
         admitted = [line for line in found if line.method != "reject"]
         entries = [quoting.entry(database, suffix) for suffix in quoting.ENTRIES]
         # citadelle.pgbouncer_lookup refuses these roles (config/postgresql/schema.sql.j2).
         refused = {"SUPERUSER", "REPLICATION", "BYPASSRLS"} & {*account["powers"]}
-        pooled = [*hba_rules.ways(self.pooler, name, (), entries)] if usable else []
+        pooled = [*hba_rules.matching(self.pooler, name, (), entries)] if usable else []
         if refused or not any(line.address in (*poolers, "all") for line in admitted):
             pooled = []
         for line in found if admitted else ():
             if not (pooled and line.address in poolers):
-                yield hba_rules.shown(line)
-        yield from (f"par PgBouncer, {hba_rules.shown(line)}" for line in pooled)
+                yield hba_rules.describe(line)
+        yield from (f"par PgBouncer, {hba_rules.describe(line)}" for line in pooled)

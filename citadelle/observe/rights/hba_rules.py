@@ -18,7 +18,7 @@ NAME = r'"(?:[^"]|"")*"|[^\s,"]+'
 FIELD = re.compile(rf"(?:{NAME})(?:,(?:{NAME}))*")
 
 
-class Line(NamedTuple):
+class HbaRule(NamedTuple):
     """One hba rule; a name is in quotes unless it is a keyword, a group or a pattern."""
 
     kind: str
@@ -29,7 +29,7 @@ class Line(NamedTuple):
     certificate: bool = False
 
 
-def lines(text: str) -> list[Line]:
+def parse(text: str) -> list[HbaRule]:
     """Parse the hba file of PostgreSQL or of PgBouncer.
 
     pg_hba_file_rules would not do: it shows a role named ``all`` just like the keyword.
@@ -47,16 +47,16 @@ def lines(text: str) -> list[Line]:
         )
         names = (re.findall(NAME, databases), re.findall(NAME, users))
         certificate = method != "cert" and any(one.startswith("clientcert=") for one in options)
-        found.append(Line(kind, *names, address, method, certificate))
+        found.append(HbaRule(kind, *names, address, method, certificate))
     return found
 
 
-def ways(
-    rules: Iterable[Line], role: str, groups: Collection[str], databases: Collection[str]
-) -> Iterator[Line]:
+def matching(
+    rules: Iterable[HbaRule], role: str, groups: Collection[str], databases: Collection[str]
+) -> Iterator[HbaRule]:
     """Yield the rules that admit a role to one of the databases, and the rejects before them."""
     closed: set[str] = set()
-    refusals: list[Line] = []
+    refusals: list[HbaRule] = []
     for line in rules:
         transport = "local" if line.kind == "local" else "tcp"
         users = any(_matches_name(word, role, groups) for word in line.users)
@@ -88,7 +88,7 @@ def _matches_database(word: str, name: str, role: str) -> bool:
     return _matches_name(word, name)
 
 
-def shown(line: Line) -> str:
+def describe(line: HbaRule) -> str:
     """Describe a rule's source address and authentication method, in French."""
     labels = {"": "socket du conteneur", **dict.fromkeys(ANYWHERE, "partout")}
     source = labels.get(line.address, f"réseau {line.address}")

@@ -35,14 +35,14 @@ def write(folder: Path, cluster: str, node: str, accounts: Sequence[Account]) ->
     summary = f"{quantity(len(accounts), 'compte')}, {quantity(len(bases), 'base')}."
     head = pages.Head("revue des droits", datetime.now(UTC), None, summary, cluster)
     page = pages.render("observe/rights/rights.html.j2", head, node=node, accounts=accounts)
-    files.replace(sheet := folder / f"{STEM}.csv", table(accounts))
+    files.replace(sheet := folder / f"{STEM}.csv", as_csv(accounts))
     return [pages.write(folder, STEM, page, [*map(asdict, accounts)]), sheet]
 
 
-def table(accounts: Sequence[Account]) -> bytes:
+def as_csv(accounts: Sequence[Account]) -> bytes:
     """Return the CSV in the form that a French spreadsheet opens: semicolons, UTF-8 with a BOM."""
     text = io.StringIO()
-    rows = ([*map(cell, row)] for row in (COLUMNS, *_csv_rows(accounts)))
+    rows = ([*map(escape_cell, row)] for row in (COLUMNS, *_csv_rows(accounts)))
     csv.writer(text, delimiter=";", quoting=csv.QUOTE_ALL).writerows(rows)
     return codecs.BOM_UTF8 + text.getvalue().encode()
 
@@ -57,6 +57,6 @@ def _csv_rows(accounts: Sequence[Account]) -> Iterator[tuple[str, ...]]:
             yield from ((*who, *where, *astuple(right)) for right in access.rights)
 
 
-def cell(text: str) -> str:
+def escape_cell(text: str) -> str:
     """Put an apostrophe before anything that a spreadsheet would evaluate or convert."""
     return ("'" if CONVERTED.match(text) else "") + INNER_FORMULA.sub("'", text)

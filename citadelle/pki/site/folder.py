@@ -16,7 +16,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.topology import Topology
-from citadelle.model.topology.certificate_specs import Certificate, certificates
+from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
 from citadelle.model.topology.roles import Role
 from citadelle.pki import chains, store
 from citadelle.pki.chains import Chain
@@ -35,7 +35,7 @@ REQUESTED = "request"
 
 
 @dataclass(frozen=True)
-class Shown:
+class ServedChain:
     """The chain that an endpoint presents, root included, and the path of its key."""
 
     chain: Chain
@@ -103,16 +103,18 @@ class Folder:
                 found[name] = chains.build((one,), pool)
         return found
 
-    def shown(self, name: str, state: str = SERVED) -> Shown | None:
+    def shown(self, name: str, state: str = SERVED) -> ServedChain | None:
         """Return the chain that an endpoint presents in a state; None for Citadelle's own."""
         signed = self.signed(self.read(state))
         if name in signed:
-            return Shown(signed[name], self.key(name, signed[name][0]))
+            return ServedChain(signed[name], self.key(name, signed[name][0]))
         own = store.read(self.home, self.plane, name).certificate if AUTHORITY in signed else None
         number = serial(own, signed[AUTHORITY]) if own else None
         for leaf in self.read(ISSUED) if own else ():
             if leaf.serial_number == number:
-                return Shown((leaf, *signed[AUTHORITY]), self.home.pki / self.plane / f"{name}.key")
+                return ServedChain(
+                    (leaf, *signed[AUTHORITY]), self.home.pki / self.plane / f"{name}.key"
+                )
         return None
 
 
@@ -129,22 +131,22 @@ def serial(own: x509.Certificate, issuer: Chain) -> int:
     return int.from_bytes(hashlib.sha256(chains.pem((own, *issuer))).digest()[:19], "big")
 
 
-def is_entrance(spec: Certificate) -> bool:
+def is_endpoint(spec: CertificateSpec) -> bool:
     """Tell whether applications or browsers see this certificate."""
     return spec.plane == "server" or spec.file == "admin-server"
 
 
-def entrances(topology: Topology, plane: str) -> list[Certificate]:
+def endpoint_specs(topology: Topology, plane: str) -> list[CertificateSpec]:
     """Return the specs of a plane's certificates that applications or browsers see."""
-    return [spec for spec in certificates(topology) if spec.plane == plane and is_entrance(spec)]
+    return [spec for spec in certificates(topology) if spec.plane == plane and is_endpoint(spec)]
 
 
-def shown(home: Home, spec: Certificate) -> Shown | None:
+def shown(home: Home, spec: CertificateSpec) -> ServedChain | None:
     """Return the site-signed chain that is in service for a spec, if there is one."""
-    return Folder(home, spec.plane).shown(spec.name) if is_entrance(spec) else None
+    return Folder(home, spec.plane).shown(spec.name) if is_endpoint(spec) else None
 
 
-def delivered(home: Home, spec: Certificate) -> tuple[bytes, Path]:
+def delivered(home: Home, spec: CertificateSpec) -> tuple[bytes, Path]:
     """Return the PEM chain delivered to a container, without the root, and its key's path."""
     if found := shown(home, spec):
         return chains.pem(found.chain[:-1]), found.key

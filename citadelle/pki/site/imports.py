@@ -12,11 +12,11 @@ from citadelle import pki
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
 from citadelle.pki.site import anchors, judgment, requests, service
-from citadelle.pki.site.folder import ANCHORS, PLANES, WANTED, Folder, Shown, entrances
+from citadelle.pki.site.folder import ANCHORS, PLANES, WANTED, Folder, ServedChain, endpoint_specs
 from citadelle.pki.store import AUTHORITY, NEXT
 
 # Only these files of a folder are read; it may also hold requests and keys.
@@ -76,7 +76,7 @@ def _merged(
 ) -> dict[str, Chain]:
     """Return the new chains, with the earlier ones of the same kind that they do not replace."""
     new = {name: chains.build(chain[:1], pool) for name, chain in folder.signed(given).items()}
-    leaves = {spec.name for spec in entrances(cluster.topology, folder.plane)}
+    leaves = {spec.name for spec in endpoint_specs(cluster.topology, folder.plane)}
     kind = INTERMEDIATES if new.keys() & INTERMEDIATES else leaves
     old = {name: one for name, one in folder.signed(folder.read(WANTED)).items() if name in kind}
     return {n: one for n, one in sorted((old | new).items()) if n in INTERMEDIATES | leaves}
@@ -94,7 +94,7 @@ def _unrequested(given: Sequence[x509.Certificate], every: Sequence[Folder]) -> 
 
 
 def _faults(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> list[str]:
-    specs = {spec.name: spec for spec in entrances(cluster.topology, folder.plane)}
+    specs = {spec.name: spec for spec in endpoint_specs(cluster.topology, folder.plane)}
     issuers, now = signed.keys() & INTERMEDIATES, datetime.now(UTC)
     if issuers and signed.keys() - issuers:
         return ["* : un intermédiaire ou des certificats de serveurs, pas les deux"]
@@ -105,39 +105,43 @@ def _faults(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> li
     ]
     for name, chain in signed.items():
         own = _leaf(cluster, specs[name], chain[0]) if name in specs else None
-        found = [*(own or judgment.of_intermediate(chain[0])), *judgment.of_chain(chain)]
+        found = [*(own or judgment.intermediate_errors(chain[0])), *judgment.chain_errors(chain)]
         # One that is about to be replaced may have ended.
-        dates = [] if name == AUTHORITY and NEXT in signed else judgment.of_dates(chain, now)
+        dates = [] if name == AUTHORITY and NEXT in signed else judgment.date_errors(chain, now)
         faults += [f"{name} : {one}" for one in (*found, *dates)]
     return faults or [*_handshakes(folder, signed, [*specs.values()])]
 
 
-def _leaf(cluster: Cluster, spec: Certificate, leaf: x509.Certificate) -> Iterator[str]:
-    yield from judgment.of_leaf(cluster, spec, leaf)
+def _leaf(cluster: Cluster, spec: CertificateSpec, leaf: x509.Certificate) -> Iterator[str]:
+    yield from judgment.leaf_errors(cluster, spec, leaf)
     mark = requests.common_name(cluster, spec.name)
     if spec.plane == "server" and not any(mark in str(one.value) for one in leaf.subject):
         yield f"son sujet n'a plus « {mark} », à quoi les composants le reconnaissent"
 
 
 def _handshakes(
-    folder: Folder, signed: Mapping[str, Chain], specs: Sequence[Certificate]
+    folder: Folder, signed: Mapping[str, Chain], specs: Sequence[CertificateSpec]
 ) -> Iterator[str]:
     """Yield the errors of a trial handshake with each endpoint's new chain."""
     known = folder.read(ANCHORS)
     trusted = anchors.extended(known, anchors.needed(folder, signed, known))
     for spec in specs:
         for shown in _candidates(folder, signed, spec):
-            if fault := judgment.of_handshake(folder, shown, trusted):
+            if fault := judgment.handshake_error(folder, shown, trusted):
                 yield f"{spec.name} : {fault} ; ses noms : {', '.join((*spec.dns, *spec.ips))}"
 
 
-def _candidates(folder: Folder, signed: Mapping[str, Chain], spec: Certificate) -> Iterator[Shown]:
+def _candidates(
+    folder: Folder, signed: Mapping[str, Chain], spec: CertificateSpec
+) -> Iterator[ServedChain]:
     if chain := signed.get(spec.name):
         kept = folder.key(spec.name, chain[0])
-        yield Shown(chain, kept if kept.exists() else folder.key(spec.name))
+        yield ServedChain(chain, kept if kept.exists() else folder.key(spec.name))
     for name in signed.keys() & INTERMEDIATES:
-        if leaf := service.copy(folder, spec, signed[name], name):
-            yield Shown((leaf, *signed[name]), folder.home.pki / folder.plane / f"{spec.name}.key")
+        if leaf := service.reissue_leaf(folder, spec, signed[name], name):
+            yield ServedChain(
+                (leaf, *signed[name]), folder.home.pki / folder.plane / f"{spec.name}.key"
+            )
 
 
 def _write(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
@@ -146,4 +150,4 @@ def _write(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> Non
         if asked.exists() and store.private_key(asked).public_key() == leaf.public_key():
             files.replace(folder.key(name, leaf), asked.read_bytes(), 0o600)
             asked.unlink()  # the next request has another key
-    service.want(cluster, folder, signed)
+    service.set_wanted(cluster, folder, signed)

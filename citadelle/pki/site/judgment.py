@@ -13,10 +13,18 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import LOAD_BALANCERS
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain, extension
-from citadelle.pki.site.folder import ANCHORS, SERVED, WANTED, Folder, Shown, entrances, folders
+from citadelle.pki.site.folder import (
+    ANCHORS,
+    SERVED,
+    WANTED,
+    Folder,
+    ServedChain,
+    endpoint_specs,
+    folders,
+)
 from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
 
 # Debian's OpenSSL refuses a chain below 112 bits of security; a SHA-256 digest has 32 bytes.
@@ -26,7 +34,7 @@ RENEW = "« invoke certs.request », puis « invoke certs.import »"
 INSIDE = ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
 
 
-def of_chain(chain: Chain) -> Iterator[str]:
+def chain_errors(chain: Chain) -> Iterator[str]:
     """Yield, in French, why a chain is incomplete or too weak; dates are not checked."""
     if not chains.is_root(chain[-1]):
         yield (
@@ -45,7 +53,7 @@ def of_chain(chain: Chain) -> Iterator[str]:
                 yield f"« {name} » n'est pas signé avec SHA-256 ou mieux"
 
 
-def of_intermediate(certificate: x509.Certificate) -> Iterator[str]:
+def intermediate_errors(certificate: x509.Certificate) -> Iterator[str]:
     """Yield why a plane's authority cannot issue under this certificate."""
     usage = extension(certificate, x509.KeyUsage)
     if not chains.is_authority(certificate) or (usage and not usage.key_cert_sign):
@@ -54,7 +62,7 @@ def of_intermediate(certificate: x509.Certificate) -> Iterator[str]:
         yield "sans identifiant de clé (subjectKeyIdentifier)"
 
 
-def of_leaf(cluster: Cluster, spec: Certificate, leaf: x509.Certificate) -> Iterator[str]:
+def leaf_errors(cluster: Cluster, spec: CertificateSpec, leaf: x509.Certificate) -> Iterator[str]:
     """Yield why a certificate does not fit this endpoint's spec."""
     if chains.is_authority(leaf):
         yield "signé comme une autorité, et non comme un serveur"
@@ -70,16 +78,16 @@ def of_leaf(cluster: Cluster, spec: Certificate, leaf: x509.Certificate) -> Iter
         yield f"il porte le nom d'un autre nœud ({', '.join(sorted(others))})"
 
 
-def of_handshake(folder: Folder, shown: Shown, anchors: Sequence[x509.Certificate]) -> str:
+def handshake_error(folder: Folder, shown: ServedChain, anchors: Sequence[x509.Certificate]) -> str:
     """Return why a client of the site, or else a component, would refuse it; empty if none does."""
-    if outside := chains.refusal(shown.chain, shown.key, shown.chain[-1:]):
+    if outside := chains.handshake_error(shown.chain, shown.key, shown.chain[-1:]):
         return outside
     trusted = [*store.trusted(folder.home, folder.plane), *anchors]
-    inside = chains.refusal(shown.chain, shown.key, trusted, INSIDE)
+    inside = chains.handshake_error(shown.chain, shown.key, trusted, INSIDE)
     return inside and f"entre les composants, {inside}"
 
 
-def of_dates(chain: Chain, now: datetime, days: int = 0) -> Iterator[str]:
+def date_errors(chain: Chain, now: datetime, days: int = 0) -> Iterator[str]:
     """Yield an error for each certificate that is not valid from now until ``days`` later."""
     for one in chain:
         name, start, end = policy.subject(one), one.not_valid_before_utc, one.not_valid_after_utc
@@ -108,7 +116,7 @@ def _problems(
     cluster: Cluster, folder: Folder, days: int, now: datetime
 ) -> Iterator[tuple[str, str, Kind]]:
     signed, anchors = folder.signed(folder.read(WANTED)), folder.read(ANCHORS)
-    specs = entrances(cluster.topology, folder.plane)
+    specs = endpoint_specs(cluster.topology, folder.plane)
     for spec in specs:
         shown = folder.shown(spec.name, WANTED)
         if shown is None:
@@ -117,21 +125,21 @@ def _problems(
         elif not shown.key.is_file():
             yield spec.name, f"{shown.key.name} est absent, remettez-le du coffre", Kind.WRONG
         else:
-            faults = [*of_leaf(cluster, spec, shown.chain[0]), *of_chain(shown.chain)]
-            if fault := ", ".join(faults) or of_handshake(folder, shown, anchors):
+            faults = [*leaf_errors(cluster, spec, shown.chain[0]), *chain_errors(shown.chain)]
+            if fault := ", ".join(faults) or handshake_error(folder, shown, anchors):
                 yield spec.name, f"{fault} ({RENEW})", Kind.WRONG
     for name in signed.keys() & {AUTHORITY, *(spec.name for spec in specs)}:
         # Components ignore an intermediate's dates, so its expiry must not block renewals.
-        stops = name != AUTHORITY and any(of_dates(signed[name][:1], now))
-        for reason in of_dates(signed[name], now, days):
+        stops = name != AUTHORITY and any(date_errors(signed[name][:1], now))
+        for reason in date_errors(signed[name], now, days):
             yield name, f"{reason} ({RENEW})", Kind.WRONG if stops else Kind.SOON
 
 
-def ends(cluster: Cluster) -> dict[str, datetime]:
+def expiry_dates(cluster: Cluster) -> dict[str, datetime]:
     """Return the earliest expiry among the site's certificates in service, by folder."""
     found = {}
     for one in folders(cluster.home):
-        names = {AUTHORITY, *(spec.name for spec in entrances(cluster.topology, one.plane))}
+        names = {AUTHORITY, *(spec.name for spec in endpoint_specs(cluster.topology, one.plane))}
         signed = one.signed(one.read(SERVED))
         if dates := [c.not_valid_after_utc for n in names & signed.keys() for c in signed[n]]:
             found[one.path.name] = min(dates)
@@ -141,13 +149,13 @@ def ends(cluster: Cluster) -> dict[str, datetime]:
 def warnings(cluster: Cluster, now: datetime | None = None) -> Iterator[str]:
     """Yield a warning for each folder with a certificate expiring within CERT_RENEW_DAYS."""
     now = now or datetime.now(UTC)
-    for name, end in ends(cluster).items():
+    for name, end in expiry_dates(cluster).items():
         if end <= now + timedelta(days=cluster.settings.cert_renew_days):
             verb = "a expiré" if end <= now else "expire"
             yield f"{name} : un certificat signé par le site {verb} le {end:%d/%m/%Y} : {RENEW}."
 
 
-def lacks_next(folder: Folder) -> bool:
+def next_ca_is_unsigned(folder: Folder) -> bool:
     """Tell whether a site intermediate is in use and the site has not signed the next CA."""
     states = [folder.signed(folder.read(state)) for state in (WANTED, SERVED)]
     new = store.read(folder.home, folder.plane, NEXT).certificate

@@ -16,7 +16,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.pki import policy, store
-from citadelle.pki.site.folder import Folder, entrances
+from citadelle.pki.site.folder import Folder, endpoint_specs
 from citadelle.pki.store import AUTHORITY, NEXT
 
 
@@ -70,7 +70,7 @@ def _leaves(
     cluster: Cluster, folder: Folder, prefix: x509.Name
 ) -> Iterator[tuple[str, x509.CertificateSigningRequest]]:
     folder.path.mkdir(mode=0o700, exist_ok=True)
-    for spec in entrances(cluster.topology, folder.plane):
+    for spec in endpoint_specs(cluster.topology, folder.plane):
         path = folder.key(spec.name)
         if not path.exists():
             files.replace(path, store.key_pem(ec.generate_private_key(policy.CURVE())), 0o600)

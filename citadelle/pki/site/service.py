@@ -12,7 +12,7 @@ from cryptography import x509
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.certificate_specs import Certificate
+from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
 from citadelle.pki.policy import Pair, Validity
@@ -26,14 +26,14 @@ from citadelle.pki.site.folder import (
     TRUST,
     WANTED,
     Folder,
-    entrances,
+    endpoint_specs,
     folders,
     serial,
 )
 from citadelle.pki.store import AUTHORITY
 
 
-def want(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
+def set_wanted(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
     """Select the chains to serve (none: Citadelle's own), at once if components trust them."""
     needed = anchors.needed(folder, signed, folder.read(ANCHORS))
     trusted = anchors.extended(folder.read(ANCHORS), needed)
@@ -87,8 +87,8 @@ def refresh(cluster: Cluster) -> None:
         _derive(cluster, folder, folder.read(ANCHORS))
 
 
-def copy(
-    folder: Folder, spec: Certificate, issuer: Chain, signer: str = AUTHORITY
+def reissue_leaf(
+    folder: Folder, spec: CertificateSpec, issuer: Chain, signer: str = AUTHORITY
 ) -> x509.Certificate | None:
     """Reissue an endpoint's certificate under the intermediate, with the same key and dates."""
     own, authority = (store.read(folder.home, folder.plane, n).pair for n in (spec.name, signer))
@@ -117,9 +117,9 @@ def _derive(
 ) -> None:
     states = [folder.signed(one) for one in (folder.read(SERVED), folder.read(WANTED), coming)]
     copies = (
-        copy(folder, spec, issuer)
+        reissue_leaf(folder, spec, issuer)
         for issuer in dict.fromkeys(one[AUTHORITY] for one in states if AUTHORITY in one)
-        for spec in entrances(cluster.topology, folder.plane)
+        for spec in endpoint_specs(cluster.topology, folder.plane)
     )
     folder.write(ISSUED, [one for one in copies if one])
     own = store.trusted(folder.home, folder.plane)

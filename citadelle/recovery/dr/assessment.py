@@ -20,8 +20,8 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import diagnosis, words
 from citadelle.recovery.dr import quorum, stopped_replica
-from citadelle.recovery.dr.data_loss import Bound, Received, bound
-from citadelle.recovery.dr.quorum import Past
+from citadelle.recovery.dr.data_loss import LossBound, ReplicaProgress, compute_bound
+from citadelle.recovery.dr.quorum import MemberState
 
 CONNECT_SECONDS = 2.0
 # Returns one row: LSNs in bytes and a Unix time. A NULL comes back as an empty field.
@@ -34,7 +34,7 @@ SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() - '0/0', pg_last_wal_repla
 class LostNode:
     """The state of one node of the lost site, according to the engine and to a network probe.
 
-    ``containers`` maps each container to its state. ``answer`` describes the reply in French, and
+    ``containers`` maps each container to its state. ``probe`` describes the reply in French, and
     is empty without one. ``living`` means that the node may accept writes or form a quorum.
     """
 
@@ -45,13 +45,13 @@ class LostNode:
 
 
 @dataclass(frozen=True)
-class Remote:
+class Candidate:
     """The node to promote; ``problem`` says in French why its WAL position is unknown."""
 
     node: str
     role: str
     timeline: int
-    received: Received
+    received: ReplicaProgress
     problem: str = ""
 
 
@@ -61,67 +61,67 @@ class Assessment:
 
     at: datetime
     lost: tuple[LostNode, ...]
-    remote: Remote
+    remote: Candidate
     quorum: tuple[str, ...]  # the etcd members that see a leader, at either site
-    past: Past | None
-    past_problem: str
+    etcd_state: MemberState | None
+    etcd_problem: str
     stopped: datetime | None  # when the lost site's last PostgreSQL container stopped
     unpromoted: str = ""  # why Patroni promotes no node although etcd has a quorum
 
     @property
-    def bound(self) -> Bound:
+    def bound(self) -> LossBound:
         """The bounds of the possible data loss."""
-        optime = self.past.optime if self.past else None
+        optime = self.etcd_state.optime if self.etcd_state else None
         ended = self.stopped is not None
-        return bound(self.remote.received, optime, self.stopped or self.at, ended=ended)
+        return compute_bound(self.remote.received, optime, self.stopped or self.at, ended=ended)
 
 
-def look(cluster: Cluster, node: str) -> Assessment:
+def assess(cluster: Cluster, node: str) -> Assessment:
     """Probe every node of the preferred site and the candidate, without changing anything.
 
     If etcd has no quorum, also rehearse its recreation on a copy of the remaining member's data.
     """
     members = [member.name for member in Etcd(cluster).members() if member.healthy]
-    past, problem = (None, "") if members else _rehearse_quorum(cluster)
+    etcd_state, problem = (None, "") if members else _rehearse_quorum(cluster)
     keys = dcs.Keys()
     # A member still reports itself healthy just after the quorum is lost.
     with suppress(CitadelleError):
-        keys = dcs.read(cluster) if members else keys
+        keys = dcs.read_keys(cluster) if members else keys
     return Assessment(
         at=datetime.now(UTC),
-        lost=lost_nodes(cluster),
-        remote=running_or_stopped(cluster, node),
+        lost=probe_lost_site(cluster),
+        remote=read_candidate(cluster, node),
         quorum=tuple(members),
-        past=past,
-        past_problem=problem,
-        stopped=stopped(cluster.topology, lost(cluster.topology, cluster.pg)),
+        etcd_state=etcd_state,
+        etcd_problem=problem,
+        stopped=stop_time(cluster.topology, lost_site(cluster.topology, cluster.pg)),
         unpromoted=diagnosis.nobody_promoted(cluster.topology, keys),
     )
 
 
-def lost(topology: Topology, nodes: Iterable[str] = ()) -> tuple[str, ...]:
+def lost_site(topology: Topology, nodes: Iterable[str] = ()) -> tuple[str, ...]:
     """Return the nodes of the preferred datacentre, among ``nodes`` if they are given."""
     return tuple(node for node in nodes or topology.nodes if not topology.is_remote(node))
 
 
-def witnesses(topology: Topology) -> tuple[str, ...]:
+def remote_etcd_members(topology: Topology) -> tuple[str, ...]:
     """Return the etcd members outside the preferred datacentre."""
     return tuple(node for node in topology.etcd if topology.is_remote(node))
 
 
-def lost_nodes(cluster: Cluster) -> tuple[LostNode, ...]:
+def probe_lost_site(cluster: Cluster) -> tuple[LostNode, ...]:
     """Return the current state of every node of the preferred datacentre."""
     states = containers.health(cluster)
-    nodes = lost(cluster.topology)
+    nodes = lost_site(cluster.topology)
     with ThreadPoolExecutor(len(nodes)) as pool:
-        answers = list(pool.map(lambda node: answer(cluster, node), nodes))
+        answers = list(pool.map(lambda node: probe(cluster, node), nodes))
     return tuple(
         LostNode(node, {c: states[c] for c in cluster.topology.services(node)}, *reply)
         for node, reply in zip(nodes, answers, strict=True)
     )
 
 
-def answer(cluster: Cluster, node: str) -> tuple[str, bool]:
+def probe(cluster: Cluster, node: str) -> tuple[str, bool]:
     """Probe a node; return its reply in French, and whether it may write or form a quorum."""
     if node in cluster.etcd:
         healthy = Etcd(cluster).member(node).healthy
@@ -154,31 +154,33 @@ def _is_listening(topology: Topology, node: str) -> bool:
     return True
 
 
-def remote(cluster: Cluster, node: str) -> Remote:
+def query_candidate(cluster: Cluster, node: str) -> Candidate:
     """Ask a running node for its role and WAL positions, through Patroni and its local socket."""
-    nothing = Received(None, None, None)
+    nothing = ReplicaProgress(None, None, None)
     try:
         row = Patroni(cluster).request(node, "GET", "/patroni").json()
         role, timeline = str(row.get("role", "?")), int(row.get("timeline") or 0)
         recovering, *values = postgres.run_sql(cluster.topology, node, POSITIONS).strip().split("|")
     except (httpx.HTTPError, ValueError, CitadelleError) as error:
-        return Remote(node, "?", 0, nothing, " ".join(str(error).split()) or type(error).__name__)
+        return Candidate(
+            node, "?", 0, nothing, " ".join(str(error).split()) or type(error).__name__
+        )
     if recovering != "t":
-        return Remote(node, role, timeline, nothing)
-    return Remote(node, role, timeline, received(*values))
+        return Candidate(node, role, timeline, nothing)
+    return Candidate(node, role, timeline, parse_positions(*values))
 
 
-def running_or_stopped(cluster: Cluster, node: str) -> Remote:
+def read_candidate(cluster: Cluster, node: str) -> Candidate:
     """Return a node's WAL positions, read from its data files if it does not answer."""
-    if not (found := remote(cluster, node)).problem:
+    if not (found := query_candidate(cluster, node)).problem:
         return found
     try:
-        return Remote(node, "replica", *stopped_replica.read(cluster, node))
+        return Candidate(node, "replica", *stopped_replica.read_data_files(cluster, node))
     except CitadelleError as error:
         return replace(found, problem=" ".join(str(error).split()))
 
 
-def received(position: str, replayed: str, commit: str) -> Received:
+def parse_positions(position: str, replayed: str, commit: str) -> ReplicaProgress:
     """Parse the values of POSITIONS; a NULL becomes None.
 
     A replica that restarted without its primary reports no received position, so the replayed
@@ -187,11 +189,11 @@ def received(position: str, replayed: str, commit: str) -> Received:
     first, second = (int(text) if text else None for text in (position, replayed))
     known = [value for value in (first, second) if value is not None]
     moment = datetime.fromtimestamp(float(commit), UTC) if commit else None
-    return Received(max(known, default=None), second, moment)
+    return ReplicaProgress(max(known, default=None), second, moment)
 
 
-def _rehearse_quorum(cluster: Cluster) -> tuple[Past | None, str]:
-    last = witnesses(cluster.topology)
+def _rehearse_quorum(cluster: Cluster) -> tuple[MemberState | None, str]:
+    last = remote_etcd_members(cluster.topology)
     if len(last) != 1:
         return None, ""
     try:
@@ -200,7 +202,7 @@ def _rehearse_quorum(cluster: Cluster) -> tuple[Past | None, str]:
         return None, str(error)
 
 
-def stopped(topology: Topology, nodes: Iterable[str]) -> datetime | None:
+def stop_time(topology: Topology, nodes: Iterable[str]) -> datetime | None:
     """Return when the last of these containers stopped; None if one runs or is unreachable."""
     ends = []
     for node in nodes:

@@ -26,10 +26,10 @@ FETCH_SECONDS = 10
 SEGMENT_BYTES = 16 * 2**20
 
 
-def replay(cluster: Cluster, node: str) -> bool:
+def replay_archive(cluster: Cluster, node: str) -> bool:
     """Make a standby replay all the archived WAL; False if the repository does not answer."""
     container, reached = cluster.topology.container(node), set[Position]()
-    position = closed_replica.position(cluster, node)
+    position = closed_replica.final_position(cluster, node)
     archived = timelines.observe(cluster.topology)
     if not (timeline := _target_timeline(cluster, position, archived)):
         return False
@@ -38,11 +38,14 @@ def replay(cluster: Cluster, node: str) -> bool:
     try:
         while position not in reached and not (archived and position.lsn >= archived.lsn):
             # While the standby still tries to reach its lost primary, it may not read the archive.
-            if dcs.read(cluster).texts.get("leader", node) == node or time.monotonic() > lease_end:
+            if (
+                dcs.read_keys(cluster).texts.get("leader", node) == node
+                or time.monotonic() > lease_end
+            ):
                 reached.add(position)
             engine.execute(container, "sh", "-c", script)
             time.sleep(FETCH_SECONDS)  # PostgreSQL polls the archive at its own pace
-            position = closed_replica.position(cluster, node)
+            position = closed_replica.final_position(cluster, node)
             if FAILED in engine.execute(container, "ls", "/run/patroni").split():
                 return False
     finally:
@@ -59,7 +62,7 @@ def _target_timeline(
     if archived and not archived.rivals:
         leads_there = position.lsn <= archived.ends.get(position.timeline, -1)
         return archived.current if leads_there else position.timeline
-    keys = dcs.read(cluster)
+    keys = dcs.read_keys(cluster)
     ended = [int(row[0]) for row in json.loads(keys.texts.get("history") or "[]")]
     # Patroni's history does not record which timeline followed the last one that ended.
     return 0 if position.timeline in ended else position.timeline

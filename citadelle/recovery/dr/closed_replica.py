@@ -23,10 +23,10 @@ ADVICE = "Voir « invoke logs » ; personne n'a été promu."
 STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
 # docker/overrides/promotion.py reads this file.
-CLOSED = "/run/patroni/promote-closed"
+PROMOTE_FLAG = "/run/patroni/promote-closed"
 
 
-def is_closed(cluster: Cluster, node: str) -> bool:
+def refuses_connections(cluster: Cluster, node: str) -> bool:
     """Tell whether the node's PostgreSQL is in recovery and does not accept connections yet."""
     return "not yet accepting" in _connection_error(cluster, node)
 
@@ -39,7 +39,7 @@ def _connection_error(cluster: Cluster, node: str) -> str:
     return ""
 
 
-def position(cluster: Cluster, node: str) -> Position:
+def final_position(cluster: Cluster, node: str) -> Position:
     """Wait until a replica has replayed all its WAL, then return its position."""
     first_seen: dict[str, float] = {}
 
@@ -54,18 +54,18 @@ def position(cluster: Cluster, node: str) -> Position:
         return None if still > STILL_SECONDS else f"{node} rejoue son WAL ({found[1]})"
 
     wait_advancing(replaying, "Rejeu du WAL", STALLED_SECONDS, ADVICE)
-    if not is_closed(cluster, node):
+    if not refuses_connections(cluster, node):
         return election.positions(cluster, [node], ADVICE)[node]
-    timeline, progress = stopped_replica.read(cluster, node)
+    timeline, progress = stopped_replica.read_data_files(cluster, node)
     return Position(timeline, progress.received or 0)
 
 
-def promote(cluster: Cluster, node: str) -> None:
+def force_promotion(cluster: Cluster, node: str) -> None:
     """If the node refuses connections, make Patroni promote it once the leader lock is free.
 
     pg_ctl is not used: Patroni demotes a server that becomes primary in the middle of its cycle.
     """
-    if is_closed(cluster, node):
+    if refuses_connections(cluster, node):
         # Patroni's API refuses to fail over to a candidate that reports no position.
-        dcs.put(cluster, "failover", json.dumps({"member": node}))
-        engine.execute(cluster.topology.container(node), "touch", CLOSED)
+        dcs.put_key(cluster, "failover", json.dumps({"member": node}))
+        engine.execute(cluster.topology.container(node), "touch", PROMOTE_FLAG)

@@ -18,7 +18,7 @@ UNKNOWN = "inconnue"
 
 
 @dataclass(frozen=True)
-class Received:
+class ReplicaProgress:
     """A replica's WAL positions in bytes and its last commit time in UTC; None means unknown."""
 
     received: int | None
@@ -27,7 +27,7 @@ class Received:
 
 
 @dataclass(frozen=True)
-class Bound:
+class LossBound:
     """The possible loss: at least ``missing_bytes``, and the writes from ``since`` to ``until``.
 
     If ``ended`` is false, the lost site was not seen to stop and may still write after ``until``.
@@ -52,23 +52,25 @@ class Bound:
         seconds = UNKNOWN
         if self.since is not None and self.seconds is not None:
             seconds = (
-                f"au plus {decimal(self.seconds)} s d'écritures, de {clock(self.since)} à "
-                f"{clock(self.until)}"
+                f"au plus {decimal(self.seconds)} s d'écritures, de {format_time(self.since)} à "
+                f"{format_time(self.until)}"
             )
             if not self.ended:
                 seconds = f"{UNKNOWN}, aucun arrêt constaté ({seconds}, et ce qui suit)"
-        return f"{seconds} ; {size(self.missing_bytes)}"
+        return f"{seconds} ; {format_missing(self.missing_bytes)}"
 
 
-def bound(remote: Received, optime: int | None, until: datetime, *, ended: bool = True) -> Bound:
+def compute_bound(
+    remote: ReplicaProgress, optime: int | None, until: datetime, *, ended: bool = True
+) -> LossBound:
     """Compute the bounds; ``optime`` is the primary's last LSN recorded by Patroni, in bytes."""
     missing = None
     if optime is not None and remote.received is not None:
         missing = max(0, optime - remote.received)
-    return Bound(missing, remote.last_commit, until, ended)
+    return LossBound(missing, remote.last_commit, until, ended)
 
 
-def size(missing: int | None) -> str:
+def format_missing(missing: int | None) -> str:
     """Describe the missing bytes in French; zero does not mean that nothing is lost."""
     if missing is None:
         return f"octets : {UNKNOWN}"
@@ -77,6 +79,6 @@ def size(missing: int | None) -> str:
     return f"au moins {numbers.size(missing)} de WAL manquent"
 
 
-def clock(moment: datetime) -> str:
+def format_time(moment: datetime) -> str:
     """Format a time in UTC for the operator."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

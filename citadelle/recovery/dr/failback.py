@@ -37,7 +37,7 @@ SYNCHRONOUS_SECONDS = 60
 # A switchover that times out changes nothing, so it can be retried.
 ATTEMPTS = 3
 # Patroni reads etcd before it answers, which takes seconds on a busy machine.
-ORDER_SECONDS = 25.0
+REQUEST_SECONDS = 25.0
 
 Ask = Callable[[str], str]
 
@@ -52,12 +52,12 @@ class Failback:
     switchover: switchover.Switchover | None
 
 
-def sentence(takeover: Takeover) -> str:
+def confirmation_phrase(takeover: Takeover) -> str:
     """Return the confirmation phrase, which says that unreplicated writes are discarded."""
     return f"réintégrer {takeover.lost}, ses écritures non répliquées sont abandonnées"
 
 
-def under_way(home: Home) -> Takeover:
+def require_takeover(home: Home) -> Takeover:
     """Return the takeover in progress; raise CitadelleError if there is none."""
     if (takeover := dr_state.load(home)) is None:
         raise CitadelleError("Aucune promotion de secours en cours : rien à réintégrer.")
@@ -81,16 +81,16 @@ def run(
         CitadelleError: before any change, if the operator does not confirm or the remote site has
             no primary. Later errors name the failed step, and running again resumes from it.
     """
-    start, takeover = time.monotonic(), under_way(cluster.home)
+    start, takeover = time.monotonic(), require_takeover(cluster.home)
     _require_reachable(cluster)
-    recreated = takeover.recreated or quorum.alone(
-        cluster, assessment.witnesses(cluster.topology)[0]
+    recreated = takeover.recreated or quorum.is_sole_member(
+        cluster, assessment.remote_etcd_members(cluster.topology)[0]
     )
     if recreated:
         _require_primary(cluster, takeover)
-    if ask(sentence(takeover)).strip() != sentence(takeover):
+    if ask(confirmation_phrase(takeover)).strip() != confirmation_phrase(takeover):
         raise CitadelleError(
-            f"Phrase « {sentence(takeover)} » non confirmée : rien n'a été changé."
+            f"Phrase « {confirmation_phrase(takeover)} » non confirmée : rien n'a été changé."
         )
     rebuilt: tuple[str, ...] = ()
     if recreated:
@@ -101,13 +101,15 @@ def run(
             fence.lift(
                 cluster.topology,
                 takeover.policies,
-                *assessment.lost(cluster.topology, cluster.etcd),
+                *assessment.lost_site(cluster.topology, cluster.etcd),
             )
     with steps.step(f"Nœuds de {takeover.lost} : démarrage"):
         fence.lift(
             cluster.topology,
             takeover.policies,
-            *assessment.lost(cluster.topology, (*cluster.pg, *cluster.haproxy, *cluster.pgbouncer)),
+            *assessment.lost_site(
+                cluster.topology, (*cluster.pg, *cluster.haproxy, *cluster.pgbouncer)
+            ),
         )
     if recreated:
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
@@ -115,7 +117,7 @@ def run(
         readiness.wait_settled(cluster)
         bootstrap.resume_strict(cluster)
     before()
-    done = _hand_over(cluster, steps)
+    done = _switch_back(cluster, steps)
     dr_state.forget(cluster.home)
     _require_healthy(cluster, steps)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
@@ -124,7 +126,7 @@ def run(
 def _returning_nodes(topology: Topology) -> tuple[str, ...]:
     """Return the lost site's nodes that a failback starts."""
     needed = (*topology.etcd, *topology.pg, *topology.haproxy, *topology.pgbouncer)
-    return assessment.lost(topology, needed)
+    return assessment.lost_site(topology, needed)
 
 
 def _require_healthy(cluster: Cluster, steps: Steps) -> None:
@@ -167,11 +169,13 @@ def _require_primary(cluster: Cluster, takeover: Takeover) -> None:
 
 def _rejoin_etcd(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
     """Rejoin the lost etcd members one by one; a member that already votes is not wiped."""
-    for node in assessment.lost(cluster.topology, cluster.etcd):
+    for node in assessment.lost_site(cluster.topology, cluster.etcd):
         with steps.step(f"{node} : effacé, de retour dans le quorum"):
             # Log in again: a member that joined from a snapshot does not know earlier tokens.
-            client = etcd_member.root(cluster, assessment.witnesses(cluster.topology))
-            fence.allow(cluster.topology, takeover.policies, node)
+            client = etcd_member.root_client(
+                cluster, assessment.remote_etcd_members(cluster.topology)
+            )
+            fence.restore_policies(cluster.topology, takeover.policies, node)
             if not _votes(cluster.topology, client, node):
                 etcd_member.replace(cluster, node, client)
             fence.lift(cluster.topology, takeover.policies, node)
@@ -199,7 +203,7 @@ def _rejoin_postgres(
     cluster: Cluster, steps: Steps, takeover: Takeover, *, rebuild: bool
 ) -> tuple[str, ...]:
     """Wait until the lost site's nodes stream; return those that had to be copied again."""
-    nodes = assessment.lost(cluster.topology, cluster.pg)
+    nodes = assessment.lost_site(cluster.topology, cluster.pg)
     with steps.step(f"{', '.join(nodes)} : pg_rewind, réplication"):
         late = _wait_streaming(cluster, nodes, STREAM_SECONDS)
         if late and not rebuild:
@@ -243,7 +247,7 @@ def _not_streaming(cluster: Cluster, nodes: tuple[str, ...]) -> list[str]:
 
 def _reinitialize(cluster: Cluster, node: str) -> None:
     patroni = Patroni(cluster)
-    options = {"body": {"force": True}, "auth": patroni.auth, "seconds": ORDER_SECONDS}
+    options = {"body": {"force": True}, "auth": patroni.auth, "seconds": REQUEST_SECONDS}
     try:
         answer = patroni.request(node, "POST", "/reinitialize", **options)
     except httpx.HTTPError as error:
@@ -252,7 +256,7 @@ def _reinitialize(cluster: Cluster, node: str) -> None:
         raise CitadelleError(f"{node} refuse la recopie : {answer.status_code} {answer.text}")
 
 
-def _hand_over(cluster: Cluster, steps: Steps) -> switchover.Switchover | None:
+def _switch_back(cluster: Cluster, steps: Steps) -> switchover.Switchover | None:
     """Switch over to the preferred site, unless the leader is already there.
 
     A switchover gives up after a few seconds to limit the clients' wait. It is then retried, unless

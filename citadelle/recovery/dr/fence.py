@@ -16,7 +16,7 @@ from citadelle.model.topology.machine import Machine
 from citadelle.recovery.dr import assessment
 
 
-def policies(topology: Topology) -> dict[str, str]:
+def restart_policies(topology: Topology) -> dict[str, str]:
     """Return the restart policy of every container of the lost site that the engine knows."""
     found = {}
     for name in _containers(topology):
@@ -28,7 +28,7 @@ def policies(topology: Topology) -> dict[str, str]:
     return found
 
 
-def shut(topology: Topology, known: Iterable[str]) -> list[str]:
+def stop_site(topology: Topology, known: Iterable[str]) -> list[str]:
     """Stop these containers and disable their restart; return the unreachable nodes.
 
     A machine that answered when the takeover began may be dead by now.
@@ -65,7 +65,7 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     engine.containers.kill(*(one.name for one in map(engine.containers.get, names) if one.running))
 
 
-def allow(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
+def restore_policies(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
     """Restore the restart policies of these nodes' containers."""
     for name in (name for node in nodes for name in topology.services(node)):
         policy = saved.get(name, "unless-stopped")
@@ -74,7 +74,7 @@ def allow(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
 
 def lift(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
     """Restore the restart policies of these nodes' containers, and start them."""
-    allow(topology, saved, *nodes)
+    restore_policies(topology, saved, *nodes)
     for name in (name for node in nodes for name in topology.services(node)):
         engine.containers.start(topology.container(name))
 
@@ -82,7 +82,7 @@ def lift(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
 def _nodes(topology: Topology) -> tuple[str, ...]:
     """Return the lost site's nodes in stop order: PostgreSQL, etcd, HAProxy, then PgBouncer."""
     order = (*topology.pg, *topology.etcd, *topology.haproxy, *topology.pgbouncer)
-    return assessment.lost(topology, order)
+    return assessment.lost_site(topology, order)
 
 
 def _containers(topology: Topology) -> list[str]:

@@ -45,9 +45,9 @@ from citadelle.recovery.dr.takeover_plan import PromotionPlan
 # The old primary's lease restarts with the new quorum. This covers a probe and promotion after it.
 PAST_LEASE_SECONDS = 60
 # Patroni answers after 20 s at most (poll_failover_result in its api.py).
-ORDER_SECONDS = 25.0
+REQUEST_SECONDS = 25.0
 # This covers HAProxy's two health checks and PgBouncer's delay before it retries a server.
-ENTRANCES_SECONDS = 60
+WRITABLE_SECONDS = 60
 # These timeline numbers are skipped: the lost site may have failed over since the link was cut.
 UNSEEN_TIMELINES = 10
 
@@ -59,7 +59,7 @@ Ask = Callable[[str], str]
 class Promotion:
     """The result of a promotion; ``changed`` is False if it was already complete."""
 
-    journal: Takeover
+    takeover: Takeover
     changed: bool
 
 
@@ -67,7 +67,7 @@ def prepare(cluster: Cluster, node: str) -> PromotionPlan:
     """Return the promotion plan, read-only; raise CitadelleError if the node is not eligible."""
     takeover_plan.check_node(cluster.topology, node)
     engine.require()
-    return takeover_plan.plan(cluster.topology, node, assessment.look(cluster, node))
+    return takeover_plan.plan(cluster.topology, node, assessment.assess(cluster, node))
 
 
 def run(
@@ -109,7 +109,7 @@ def run(
 
 def _outlived(topology: Topology, takeover: Takeover) -> bool:
     """Tell whether the lost site may have written after the loss that the operator accepted."""
-    end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
+    end = assessment.stop_time(topology, assessment.lost_site(topology, topology.pg))
     return end is None or takeover.until is None or end.timestamp() > takeover.until
 
 
@@ -121,11 +121,11 @@ def _confirm_plan(
     with steps.step("Regarder les deux centres, sans rien changer"):
         found = prepare(cluster, node)
     takeover_plan.show(found)
-    reasons = found.wrong + ([] if although_alive else found.living)
+    reasons = found.blockers + ([] if although_alive else found.living)
     if reasons:
         advice = (
             f"\n({takeover_plan.OVERRIDE} passe outre ce qui vit encore.)"
-            if not found.wrong
+            if not found.blockers
             else ""
         )
         listed = "\n  ".join(reasons)
@@ -135,29 +135,29 @@ def _confirm_plan(
             f"Phrase de confirmation absente ou différente (« {found.sentence} ») : rien n'a été "
             "changé."
         )
-    expected = found.sight.bound
+    expected = found.assessment.bound
     return Takeover(
         node=node,
         lost=found.lost,
         started=_now(),
-        timeline=found.sight.remote.timeline,
+        timeline=found.assessment.remote.timeline,
         foreseen=str(expected),
         since=expected.since.timestamp() if expected.since else None,
         until=expected.until.timestamp(),
-        policies=fence.policies(cluster.topology),
+        policies=fence.restart_policies(cluster.topology),
     )
 
 
 def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
-    member = assessment.witnesses(cluster.topology)[0]
+    member = assessment.remote_etcd_members(cluster.topology)[0]
     takeover.save(cluster.home)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.lost} arrêté, sans redémarrage"):
-        takeover.out_of_reach = fence.shut(cluster.topology, takeover.policies)
-        _extend(cluster.topology, takeover)
+        takeover.out_of_reach = fence.stop_site(cluster.topology, takeover.policies)
+        _extend_loss(cluster.topology, takeover)
     _warn_unreachable(takeover)
     with _recorded_step(cluster.home, steps, takeover, f"Quorum d'etcd refait de {member} seul"):
         _start_survivors(cluster, but=member)
-        _quorum(cluster, takeover, member)
+        _recreate_quorum(cluster, takeover, member)
     if Patroni(cluster).state(takeover.node).get("role") != "primary":
         with _recorded_step(
             cluster.home, steps, takeover, f"{takeover.node} rejoue le WAL archivé"
@@ -165,11 +165,11 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
             _catch_up(cluster, takeover)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.node} promu"):
         _require_still_lost(cluster, takeover)
-        closed_replica.promote(cluster, takeover.node)
+        closed_replica.force_promotion(cluster, takeover.node)
         _promote(cluster, takeover)
     bootstrap.suspend_strict(cluster)
     with _recorded_step(cluster.home, steps, takeover, "Écriture par les entrées du site distant"):
-        wait_entrances(cluster)
+        wait_writable(cluster)
     takeover.finished = takeover.finished or _now()
     takeover.save(cluster.home)
 
@@ -184,12 +184,16 @@ def _recorded_step(home: Home, steps: Steps, takeover: Takeover, title: str) -> 
     takeover.save(home)
 
 
-def _extend(topology: Topology, takeover: Takeover) -> None:
+def _extend_loss(topology: Topology, takeover: Takeover) -> None:
     """Extend the announced loss if the lost site kept running after it was assessed."""
-    end = assessment.stopped(topology, assessment.lost(topology, topology.pg))
+    end = assessment.stop_time(topology, assessment.lost_site(topology, topology.pg))
     if end is not None and takeover.until is not None and end.timestamp() <= takeover.until:
         return
-    detail = f"arrêté à {data_loss.clock(end)}" if end else "aucun arrêt constaté, perte sans borne"
+    detail = (
+        f"arrêté à {data_loss.format_time(end)}"
+        if end
+        else "aucun arrêt constaté, perte sans borne"
+    )
     takeover.until = (end or datetime.now(UTC)).timestamp()
     if detail not in takeover.foreseen:
         takeover.foreseen += f" ; {takeover.lost} : {detail}"
@@ -205,15 +209,15 @@ def _warn_unreachable(takeover: Takeover) -> None:
         )
 
 
-def _quorum(cluster: Cluster, takeover: Takeover, member: str) -> None:
-    if not quorum.alone(cluster, member):
+def _recreate_quorum(cluster: Cluster, takeover: Takeover, member: str) -> None:
+    if not quorum.is_sole_member(cluster, member):
         _require_still_lost(cluster, takeover)
         # Save this first: a failback that assumed the old quorum would destroy the new one.
         takeover.recreated = True
         takeover.save(cluster.home)
         found = quorum.recreate(cluster, member)
-        if wrong := quorum.problems(found, member):
-            raise CitadelleError("Quorum refait, mais : " + " ; ".join(wrong))
+        if blockers := quorum.problems(found, member):
+            raise CitadelleError("Quorum refait, mais : " + " ; ".join(blockers))
     takeover.recreated = True
 
 
@@ -235,14 +239,14 @@ def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
     """Replay the archived WAL on the node, and reserve an unused timeline for it."""
     election.skip_timelines(cluster, takeover.timeline, UNSEEN_TIMELINES)
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
-        closed_replica.position(cluster, takeover.node)
-    elif not catch_up.replay(cluster, takeover.node):
+        closed_replica.final_position(cluster, takeover.node)
+    elif not catch_up.replay_archive(cluster, takeover.node):
         console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
 def _require_still_lost(cluster: Cluster, takeover: Takeover) -> None:
     """Raise CitadelleError if the lost site has come back in the meantime."""
-    back = [node for node in assessment.lost_nodes(cluster) if node.living]
+    back = [node for node in assessment.probe_lost_site(cluster) if node.living]
     if back:
         detail = ", ".join(f"{m.name} ({m.answer})" for m in back)
         raise CitadelleError(
@@ -290,7 +294,7 @@ def _poll_promotion(
 
 def _request_failover(patroni: Patroni, node: str) -> httpx.Response:
     body = {"candidate": node}
-    options = {"body": body, "auth": patroni.auth, "seconds": ORDER_SECONDS}
+    options = {"body": body, "auth": patroni.auth, "seconds": REQUEST_SECONDS}
     return patroni.request(node, "POST", "/failover", **options)
 
 
@@ -305,7 +309,7 @@ def _last_response(requests: list[Future[httpx.Response]]) -> str:
     return f"Patroni répond {answer.status_code} {answer.text.strip()}"
 
 
-def wait_entrances(cluster: Cluster) -> None:
+def wait_writable(cluster: Cluster) -> None:
     """Wait until a write succeeds through HAProxy and PgBouncer; clients list both sites."""
     strict = cluster.settings.pooling == "strict"
 
@@ -317,7 +321,7 @@ def wait_entrances(cluster: Cluster) -> None:
             return str(error).strip().splitlines()[0]
         return None
 
-    wait_until(missing, "Écriture", ENTRANCES_SECONDS, "Voir « invoke status ».")
+    wait_until(missing, "Écriture", WRITABLE_SECONDS, "Voir « invoke status ».")
 
 
 def _now() -> str:
@@ -326,7 +330,7 @@ def _now() -> str:
 
 def show(outcome: Promotion) -> None:
     """Print the new primary, the total duration and the announced loss."""
-    takeover = outcome.journal
+    takeover = outcome.takeover
     if not outcome.changed:
         console.print(f"{takeover.node} est promu depuis {takeover.finished} : rien à faire.")
         return

@@ -77,7 +77,7 @@ wait "$pid" || true  # its status is the signal just sent
 
 
 @dataclass(frozen=True)
-class Past:
+class MemberState:
     """What an etcd member's data say about the cluster that it belonged to.
 
     ``optime`` is the primary's last WAL position recorded by Patroni, in bytes.
@@ -91,7 +91,7 @@ class Past:
     optime: int | None
 
 
-def rehearse(cluster: Cluster, node: str) -> Past:
+def rehearse(cluster: Cluster, node: str) -> MemberState:
     """Recreate the quorum on an in-memory copy and return its state; nothing is changed.
 
     Raises:
@@ -100,7 +100,7 @@ def rehearse(cluster: Cluster, node: str) -> Past:
     return _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=True))
 
 
-def recreate(cluster: Cluster, node: str) -> Past:
+def recreate(cluster: Cluster, node: str) -> MemberState:
     """Make the node the only member of its quorum, restart it, and return its state.
 
     Raises:
@@ -110,7 +110,7 @@ def recreate(cluster: Cluster, node: str) -> Past:
     found = _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=False))
     engine.containers.start(cluster.topology.container(node))
     wait_until(
-        lambda: None if alone(cluster, node) else "pas de leader, ou d'autres membres",
+        lambda: None if is_sole_member(cluster, node) else "pas de leader, ou d'autres membres",
         f"{node} seul membre du quorum",
         SINGLE_SECONDS,
         f"Voir « invoke logs --node {node} ».",
@@ -119,7 +119,7 @@ def recreate(cluster: Cluster, node: str) -> Past:
     return found
 
 
-def alone(cluster: Cluster, node: str) -> bool:
+def is_sole_member(cluster: Cluster, node: str) -> bool:
     """Tell whether the node is the leader and the only member of its quorum."""
     client = Etcd(cluster, (node,))
     if not client.member(node).leader:
@@ -144,16 +144,16 @@ def _require_authentication(cluster: Cluster, node: str) -> None:
     )
 
 
-def problems(past: Past, node: str) -> list[str]:
+def problems(etcd_state: MemberState, node: str) -> list[str]:
     """Return what is wrong with a recreated quorum, in French."""
     found = []
-    if past.members != (node,):
-        found.append(f"membres du quorum : {', '.join(past.members)}")
-    if past.open_to_all:
+    if etcd_state.members != (node,):
+        found.append(f"membres du quorum : {', '.join(etcd_state.members)}")
+    if etcd_state.open_to_all:
         found.append("l'authentification d'etcd est éteinte")
-    if missing := {"root", "patroni"} - past.users:
+    if missing := {"root", "patroni"} - etcd_state.users:
         found.append(f"utilisateurs d'etcd absents : {', '.join(sorted(missing))}")
-    if missing := {"root", "patroni"} - past.roles:
+    if missing := {"root", "patroni"} - etcd_state.roles:
         found.append(f"rôles d'etcd absents : {', '.join(sorted(missing))}")
     return found
 
@@ -207,7 +207,7 @@ def _container(cluster: Cluster, node: str, name: str, *, copy: bool) -> Confine
     return Confined(image, user=f"{uid}:{uid}", name=name, mounts=mounts, labels=labels(cluster))
 
 
-def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> Past:
+def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> MemberState:
     anonymous, login, members, users, roles, keys = answers
     if "users" not in anonymous and "token" not in login:
         raise CitadelleError(
@@ -220,7 +220,7 @@ def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> Past:
         ).decode()
         for row in keys.get("kvs", [])
     }
-    return Past(
+    return MemberState(
         members=tuple(sorted(member["name"] for member in members["members"])),
         users=frozenset(users.get("users", [])),
         roles=frozenset(roles.get("roles", [])),

@@ -10,18 +10,18 @@ from citadelle.clients import engine
 from citadelle.clients.confined import Confined, Tmpfs, Volume
 from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
-from citadelle.recovery.dr.data_loss import Received
+from citadelle.recovery.dr.data_loss import ReplicaProgress
 
 READ_SECONDS = 1800
 # Prints the last commit, then the error that pg_waldump reports at the end of the WAL.
-WAL = f"""
+READ_WAL_END = f"""
 pg_waldump --path={PGDATA}/pg_wal --timeline="$1" --start="$2" --rmgr=Transaction 2> /tmp/end \\
   | grep -o '^[^;]* desc: COMMIT [^ ]* [^ ]* UTC' | tail -n 1
 cat /tmp/end"""
 LSN = r"([0-9A-F]+)/([0-9A-F]+)"
 
 
-def read(cluster: Cluster, node: str) -> tuple[int, Received]:
+def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
     """Read a stopped replica's timeline and positions; CitadelleError if it is not a replica."""
     container = engine.containers.get(cluster.topology.container(node))
     mounts = [
@@ -43,7 +43,7 @@ def read(cluster: Cluster, node: str) -> tuple[int, Received]:
     timeline = max(first, int(control["Min recovery ending loc's timeline"]))
     replayed = control["Minimum recovery ending location"]
     start = control["Latest checkpoint's REDO location"] if timeline == first else replayed
-    output = reader.run("sh", "-c", WAL, "sh", str(timeline), start, seconds=READ_SECONDS)
+    output = reader.run("sh", "-c", READ_WAL_END, "sh", str(timeline), start, seconds=READ_SECONDS)
     ends = [int(high, 16) << 32 | int(low, 16) for high, low in re.findall(LSN, replayed)]
     reached = re.findall(rf"(?:record at|length at|lsn:) {LSN}", output)
     ends += [int(high, 16) << 32 | int(low, 16) for high, low in reached]
@@ -51,4 +51,4 @@ def read(cluster: Cluster, node: str) -> tuple[int, Received]:
     moment = datetime.strptime(control["Time of latest checkpoint"], "%c").replace(tzinfo=UTC)
     if commit := re.search(r"COMMIT (\S+ \S+) UTC", output):
         moment = datetime.fromisoformat(commit[1]).replace(tzinfo=UTC)
-    return timeline, Received(max(ends), ends[0], moment)
+    return timeline, ReplicaProgress(max(ends), ends[0], moment)

@@ -15,7 +15,7 @@ from citadelle.model.topology.inventory import kind_of
 from citadelle.observe import words
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.dr.assessment import Assessment, LostNode
-from citadelle.recovery.dr.data_loss import UNKNOWN, clock
+from citadelle.recovery.dr.data_loss import UNKNOWN, format_time
 
 # This option overrides the refusals listed in `PromotionPlan.living`.
 OVERRIDE = "--although-alive"
@@ -35,8 +35,8 @@ class PromotionPlan:
 
     topology: Topology
     node: str
-    sight: Assessment
-    wrong: list[str]
+    assessment: Assessment
+    blockers: list[str]
     living: list[str]
 
     @property
@@ -48,7 +48,7 @@ class PromotionPlan:
     def sentence(self) -> str:
         """The confirmation phrase, which names each risk that the operator accepts."""
         words = [f"promouvoir {self.node}", f"{self.lost} est perdu"]
-        words += [] if self.sight.bound.known else ["perte inconnue"]
+        words += [] if self.assessment.bound.known else ["perte inconnue"]
         words += [f"bien que {self.lost} réponde"] if self.living else []
         return ", ".join(words)
 
@@ -59,7 +59,7 @@ def plan(topology: Topology, node: str, seen: Assessment) -> PromotionPlan:
     return PromotionPlan(topology, node, seen, _blockers(seen), alive)
 
 
-def only_node(topology: Topology) -> str:
+def default_candidate(topology: Topology) -> str:
     """Return the first PostgreSQL node outside the preferred datacentre, or "" if none is."""
     return next((name for name in topology.pg if topology.is_remote(name)), "")
 
@@ -79,7 +79,7 @@ def check_node(topology: Topology, node: str) -> None:
         raise CitadelleError(
             f"priority de {node} : 0, Patroni ne le promeut jamais. Changez-la dans machines.yml."
         )
-    if len(last := assessment.witnesses(topology)) != 1:
+    if len(last := assessment.remote_etcd_members(topology)) != 1:
         raise CitadelleError(
             f"{len(last)} membres d'etcd hors de {lost} : dr.promote refait le quorum d'un seul.\n"
             "S'ils ont la majorité, la perte du centre n'en demande pas tant."
@@ -108,19 +108,19 @@ def _blockers(seen: Assessment) -> list[str]:
         found.append(f"{seen.remote.node} ne répond pas : {seen.remote.problem}")
     elif seen.remote.role in ("primary", "master"):
         found.append(f"{seen.remote.node} est déjà le primaire")
-    if seen.past_problem:
-        found.append(f"le quorum ne se refait pas de {seen.past_problem}")
-    if seen.past is not None:
-        member = seen.past.members[0] if seen.past.members else "?"
-        found += quorum.problems(seen.past, member)
+    if seen.etcd_problem:
+        found.append(f"le quorum ne se refait pas de {seen.etcd_problem}")
+    if seen.etcd_state is not None:
+        member = seen.etcd_state.members[0] if seen.etcd_state.members else "?"
+        found += quorum.problems(seen.etcd_state, member)
     return found
 
 
 def show(found: PromotionPlan) -> None:
     """Print the assessment and the steps of the promotion."""
-    console.print(_lost_site_table(found.sight))
+    console.print(_lost_site_table(found.assessment))
     console.print(_candidate_table(found))
-    member = assessment.witnesses(found.topology)[0]
+    member = assessment.remote_etcd_members(found.topology)[0]
     for number, text in enumerate(STEPS, 1):
         step = text.format(lost=found.lost, member=member, node=found.node)
         console.print(f"  {number}. {step}")
@@ -136,20 +136,20 @@ def _lost_site_table(seen: Assessment) -> Table:
 
 
 def _candidate_table(found: PromotionPlan) -> Table:
-    seen, grid = found.sight, progress.table(f"Ce que {found.node} sait", "Fait", "Valeur")
+    seen, grid = found.assessment, progress.table(f"Ce que {found.node} sait", "Fait", "Valeur")
     replica = seen.remote.received
     commit = (
-        f"{clock(replica.last_commit)} (il y a {_last_commit_age(seen):.0f} s)"
+        f"{format_time(replica.last_commit)} (il y a {_last_commit_age(seen):.0f} s)"
         if replica.last_commit
         else UNKNOWN
     )
     grid.add_row("Dernière transaction rejouée", commit)
     grid.add_row("WAL reçu", _format_lsn(replica.received))
     grid.add_row("WAL rejoué", _format_lsn(replica.replayed))
-    past = seen.past
-    grid.add_row("Primaire au dernier battement", (past and past.leader) or UNKNOWN)
-    grid.add_row("Sa position alors", _format_lsn(past.optime if past else None))
-    stopped = clock(seen.stopped) if seen.stopped else "pas d'arrêt constaté par le moteur"
+    etcd_state = seen.etcd_state
+    grid.add_row("Primaire au dernier battement", (etcd_state and etcd_state.leader) or UNKNOWN)
+    grid.add_row("Sa position alors", _format_lsn(etcd_state.optime if etcd_state else None))
+    stopped = format_time(seen.stopped) if seen.stopped else "pas d'arrêt constaté par le moteur"
     grid.add_row(f"{found.lost} arrêté", stopped)
     grid.add_row("Perte possible", str(seen.bound))
     return grid

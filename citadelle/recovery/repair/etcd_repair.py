@@ -17,7 +17,7 @@ from citadelle.observe import diagnosis
 from citadelle.observe.operations import dr_state
 
 # These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
-KNOWN = frozenset(
+KNOWN_KEYS = frozenset(
     {"config", "failover", "failsafe", "history", "initialize", "leader", "members", "optime"}
     | {"status", "sync", "copies", "copying", "health", "quarantine", "succession"}
 )
@@ -26,12 +26,12 @@ EVERY_KEY = {"key": "AA==", "range_end": "AA==", "keys_only": True}
 BATCH = 128
 
 
-def reclaim(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
+def reclaim_space(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
     """Compact etcd and clear NOSPACE; delete foreign keys only if needed and ``confirmed``."""
     members = [m.name for m in Etcd(cluster).members() if m.healthy or m.alarm]
     if 2 * len(members) <= len(cluster.etcd):
         raise CitadelleError("etcd n'a pas sa majorité : « invoke up » relance ses membres.")
-    client = etcd_member.root(cluster, members)
+    client = etcd_member.root_client(cluster, members)
     _compact(client, steps)
     if _over_half_quota(client) and (keys := _foreign_keys(client)):
         confirmed([dcs.decoded(key) for key in keys])
@@ -77,7 +77,7 @@ def _over_half_quota(client: Etcd) -> bool:
 def _foreign_keys(client: Etcd) -> list[str]:
     start = etcd.prefix(client.topology)
     keys = (row["key"] for row in client.call("/kv/range", {**EVERY_KEY}).get("kvs", []))
-    ours = tuple(f"{start}{name}/" for name in KNOWN)
+    ours = tuple(f"{start}{name}/" for name in KNOWN_KEYS)
     return [key for key in keys if not f"{dcs.decoded(key)}/".startswith(ours)]
 
 
@@ -85,10 +85,10 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     """Wipe every member; `up` then identifies the primary from PostgreSQL's own data."""
     dr_state.refuse(cluster.home, "Refaire etcd")
     preflight.check(cluster)
-    if silent := containers.look(cluster)[1]:
+    if silent := containers.observe(cluster)[1]:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
     try:
-        quarantined = [*diagnosis.quarantined(cluster.topology, dcs.read(cluster))]
+        quarantined = [*diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster))]
     except CitadelleError:  # an unreadable etcd may be the reason for the reset
         quarantined = []
     if quarantined:
@@ -101,5 +101,5 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
         compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
             etcd_member.wipe(cluster, node)
-            etcd_member.start_as(cluster, node, "new", cluster.etcd)
+            etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd)
     return bootstrap.up(cluster)

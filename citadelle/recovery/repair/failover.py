@@ -20,14 +20,14 @@ from citadelle.recovery.dr import assessment, catch_up, closed_replica, data_los
 
 
 @dataclass(frozen=True)
-class Plan:
+class FailoverPlan:
     """The node that would be promoted, and the possible data loss."""
 
     keys: dcs.Keys
     node: str
     survivors: dict[str, Position]
     absent: list[str]
-    loss: data_loss.Bound
+    loss: data_loss.LossBound
 
     @property
     def left_out(self) -> list[str]:
@@ -41,7 +41,7 @@ class Plan:
         return f"promouvoir {self.node}, perte acceptée"
 
 
-def prepare(cluster: Cluster) -> Plan:
+def prepare(cluster: Cluster) -> FailoverPlan:
     """Plan the failover, read-only; raise CitadelleError if it is unnecessary or impossible."""
     if not any(member.healthy for member in Etcd(cluster).members()):
         raise CitadelleError(
@@ -49,7 +49,7 @@ def prepare(cluster: Cluster) -> Plan:
         )
     if etcd_users.is_blank(cluster):
         raise CitadelleError(f"{diagnosis.ETCD_LOST}.")
-    keys = dcs.read(cluster)
+    keys = dcs.read_keys(cluster)
     if leader := keys.texts.get("leader"):
         raise CitadelleError(
             f"{leader} tient le verrou : « invoke switchover » change de primaire sans perte. "
@@ -62,26 +62,29 @@ def prepare(cluster: Cluster) -> Plan:
     running = [
         node
         for node in cluster.pg
-        if not assessment.remote(cluster, node).problem or closed_replica.is_closed(cluster, node)
+        if not assessment.query_candidate(cluster, node).problem
+        or closed_replica.refuses_connections(cluster, node)
     ]
     # An uninitialized node has no data to keep, and will copy the new primary.
     empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
     absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
-    found = {node: closed_replica.position(cluster, node) for node in running}
-    node = election.most_advanced(cluster.topology, election.on_branch(cluster, found))
-    ended = assessment.stopped(cluster.topology, absent)
+    found = {node: closed_replica.final_position(cluster, node) for node in running}
+    node = election.most_advanced(
+        cluster.topology, election.without_stray_timelines(cluster, found)
+    )
+    ended = assessment.stop_time(cluster.topology, absent)
     received, optime = (
-        assessment.running_or_stopped(cluster, node).received,
+        assessment.read_candidate(cluster, node).received,
         keys.json("status").get("optime"),
     )
-    loss = data_loss.bound(received, optime, ended or datetime.now(UTC), ended=bool(ended))
-    return Plan(keys, node, found, absent, loss)
+    loss = data_loss.compute_bound(received, optime, ended or datetime.now(UTC), ended=bool(ended))
+    return FailoverPlan(keys, node, found, absent, loss)
 
 
 def _refuse_living(cluster: Cluster, nodes: list[str]) -> None:
     for node in nodes:
-        if reply := assessment.answer(cluster, node)[0]:
+        if reply := assessment.probe(cluster, node)[0]:
             raise CitadelleError(
                 f"{node} n'est pas perdu ({reply}), et peut avoir plus d'écritures. Attendez qu'il "
                 "démarre ; pour vous en passer, sur sa machine : "
@@ -89,7 +92,7 @@ def _refuse_living(cluster: Cluster, nodes: list[str]) -> None:
             )
 
 
-def show(plan: Plan) -> None:
+def show(plan: FailoverPlan) -> None:
     """Print each node's position and future role, and the possible loss."""
     grid = progress.table("Promotion forcée", "Nœud", "WAL rejoué", "Deviendrait")
     fates = dict.fromkeys(plan.left_out, "en quarantaine, données gardées") | {
@@ -101,26 +104,26 @@ def show(plan: Plan) -> None:
     console.print(f"Perte possible : {plan.loss}.")
 
 
-def run(cluster: Cluster, plan: Plan, steps: Steps, *, archive: bool) -> None:
+def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) -> None:
     """Promote the planned node, unless a primary has come back in the meantime."""
     if archive and cluster.topology.backup:
         with steps.step(f"{plan.node} rejoue le WAL archivé"):
-            if not catch_up.replay(cluster, plan.node):
+            if not catch_up.replay_archive(cluster, plan.node):
                 raise CitadelleError(
                     "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
                     "promu. Relancez-le, ou ajoutez --without-archive."
                 )
-        received = assessment.running_or_stopped(cluster, plan.node).received
+        received = assessment.read_candidate(cluster, plan.node).received
         optime = plan.keys.json("status").get("optime")
-        left = data_loss.bound(received, optime, plan.loss.until, ended=plan.loss.ended)
+        left = data_loss.compute_bound(received, optime, plan.loss.until, ended=plan.loss.ended)
         console.print(f"  Perte possible désormais : {left}.")
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
-        closed_replica.promote(cluster, plan.node)
+        closed_replica.force_promotion(cluster, plan.node)
         readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         bootstrap.suspend_strict(cluster)
     with steps.step("Écriture par chaque entrée"):
-        promote.wait_entrances(cluster)
+        promote.wait_writable(cluster)
     console.print(f"{Patroni(cluster).require_leader()} est le primaire.")

@@ -19,13 +19,13 @@ from citadelle.observe import copying, words
 from citadelle.observe.operations import dr_state, maintenance_state, restore_state
 from citadelle.recovery.repair import etcd_repair
 
-STOP_SECONDS, LOOK_SECONDS = 60, 5
+STOP_SECONDS, POLL_SECONDS = 60, 5
 # Without -Xfetch, pg_basebackup would wait for archiving. An error about removed WAL is harmless.
 TRIAL = ("pg_basebackup", "--target=blackhole", "-Xfetch", "--checkpoint=fast", "--no-manifest")
 WAL_GONE = re.compile(r"(?!.*checksum).*(already been removed|could not find.* WAL)", re.DOTALL)
 # Delete pg_control first, so that an interrupted wipe leaves data that cannot be started.
 WIPE = (
-    f"{data_volumes.OWN}; rm -f {data_volumes.PGDATA}/global/pg_control; "
+    f"{data_volumes.CREATE_PGDATA}; rm -f {data_volumes.PGDATA}/global/pg_control; "
     f"find {data_volumes.PGDATA} -mindepth 1 -delete"
 )
 SENT = "SELECT pg_size_pretty(max(backup_streamed)) FROM pg_stat_progress_basebackup"
@@ -54,7 +54,7 @@ def _rebuild_member(
     confirmed()
     others = _require_majority(cluster, node)
     with steps.step(f"{node} quitte le quorum, et y revient vide"):
-        client = etcd_member.root(cluster, others)
+        client = etcd_member.root_client(cluster, others)
         if client.member(node).leader:
             client.move_leader(node, others[0])
         etcd_member.replace(cluster, node, client)
@@ -62,7 +62,7 @@ def _rebuild_member(
         wait_until(lambda: _behind(client, node), node, etcd_member.MEMBER_SECONDS, advice)
     # The member has replayed etcd's log, where a past overflow raises NOSPACE again on all members.
     if client.member(node).alarm == "NOSPACE":
-        etcd_repair.reclaim(cluster, _refuse_key_deletion, steps)
+        etcd_repair.reclaim_space(cluster, _refuse_key_deletion, steps)
 
     def unhealthy() -> str | None:
         member = client.member(node)
@@ -102,7 +102,7 @@ def _rebuild_replica(
     _require_source(cluster, node)
     restore_state.refuse(cluster)
     # If a copy is already in progress, wait for it instead of starting again.
-    if not _is_copying(dcs.read(cluster), node):
+    if not _is_copying(dcs.read_keys(cluster), node):
         confirmed()
         with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as report:
             _verify_source(cluster, report)
@@ -122,7 +122,7 @@ def _rebuild_replica(
 
         advice = f"Voir « invoke logs --node {node} »."
         copying.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
-    pgbackrest.rebuilt(cluster.topology, node)
+    pgbackrest.record_rebuild(cluster.topology, node)
     bootstrap.resume_strict(cluster)
 
 
@@ -136,7 +136,7 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
         engine.execute, topology.container(leader), *argv, seconds=copying.COPY_SECONDS
     )
     pool.shutdown(wait=False)
-    while not wait([work], LOOK_SECONDS).done:
+    while not wait([work], POLL_SECONDS).done:
         report(postgres.run_sql(topology, leader, SENT).strip())
     try:
         work.result()
@@ -158,7 +158,7 @@ def _is_copying(keys: dcs.Keys, node: str) -> bool:
 
 def _wipe(cluster: Cluster, node: str) -> None:
     def listed() -> str | None:
-        return "encore synchrone" if node in dcs.read(cluster).complete else None
+        return "encore synchrone" if node in dcs.read_keys(cluster).complete else None
 
     topology = cluster.topology
     try:
@@ -166,8 +166,8 @@ def _wipe(cluster: Cluster, node: str) -> None:
         # A failover may need its data until the primary has dropped it as a synchronous standby.
         wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
         _require_source(cluster, node)
-        data_volumes.within(cluster, node, WIPE)
-        dcs.delete(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
+        data_volumes.run_on_node(cluster, node, WIPE)
+        dcs.delete_keys(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
     finally:
         for name in topology.services(node):
             engine.containers.start(topology.container(name))
@@ -177,7 +177,7 @@ def _require_source(cluster: Cluster, node: str) -> None:
     """Raise CitadelleError unless another node is the primary and can be copied now."""
     patroni = Patroni(cluster)
     leader, (_, paused) = patroni.require_leader(), patroni.view()
-    keys = dcs.read(cluster)
+    keys = dcs.read_keys(cluster)
     busy = ", ".join(other for other in cluster.pg if other != node and _is_copying(keys, other))
     reasons = {
         f"{node} est le primaire : « invoke switchover » d'abord": node == leader,

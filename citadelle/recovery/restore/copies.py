@@ -28,20 +28,20 @@ from citadelle.model.topology.roles import UID, Role
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.target import Plan
 
-PRIVATE = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the container
+TMPFS_PATHS = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the container
 # docker/backup/restore.py records its progress in this folder.
-FOLDER = f"{DATA}/restauration"
-FRESH = f"rm -rf {FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {FOLDER}"
+STATE_FOLDER = f"{DATA}/restauration"
+RESET_STATE = f"rm -rf {STATE_FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {STATE_FOLDER}"
 RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
 # The shutdown checkpoint can take a long time.
 STOP_SECONDS = 3600
 LAST_REPLAYED = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp());"
 
 # DROP DATABASE first writes this value into datconnlimit, outside any transaction.
-INVALID = -2
-MARKED = f"""
+INVALID_CONNLIMIT = -2
+HALF_DROPPED = f"""
 SELECT oid, pg_stat_file(format('base/%s/PG_VERSION', oid), true) IS NULL
-FROM pg_database WHERE datconnlimit = {INVALID};
+FROM pg_database WHERE datconnlimit = {INVALID_CONNLIMIT};
 """  # noqa: S608  # a constant
 # The last line of the history file gives the replayed timeline and the LSN where it was left.
 HISTORY = """
@@ -51,19 +51,20 @@ FORK = re.compile(r"^(\d+)\t([0-9A-F]+)/([0-9A-F]+)", re.MULTILINE)
 SEGMENT_BITS = 24
 # The commit comes right after the files are removed, so only a few segments are searched.
 SOUGHT_SEGMENTS = 8
-READ = "read to its end"
+WALDUMP_DONE = "read to its end"
 # $1 is a segment and $2 the bin directory. pg_waldump may report an error at the segment's end.
-RECORDS = f"""
-cd {FOLDER}; trap 'rm -f "$1"' EXIT
+DUMP_SEGMENT = f"""
+cd {STATE_FOLDER}; trap 'rm -f "$1"' EXIT
 pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1" "$PWD/$1" >&2
-LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{READ}" || true
+LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{WALDUMP_DONE}" || true
 """
-END = re.compile(
-    rf"^{READ}$|error: (error in WAL record at|could not find (file|a valid record))", re.MULTILINE
+WALDUMP_END = re.compile(
+    rf"^{WALDUMP_DONE}$|error: (error in WAL record at|could not find (file|a valid record))",
+    re.MULTILINE,
 )
 
 
-class FailedError(CitadelleError):
+class UnreachableTargetError(CitadelleError):
     """The restore cannot reach its recovery target, so resuming it is useless."""
 
 
@@ -122,7 +123,7 @@ class Copy:
             mounts=[
                 *(of_pod if self.pod else self.source.read_only),
                 Volume(self.volume, DATA),
-                *(Tmpfs(path, UID[Role.COPY]) for path in PRIVATE),
+                *(Tmpfs(path, UID[Role.COPY]) for path in TMPFS_PATHS),
             ],
             shm_mb=self.cluster.settings.pg_shm_mb,
             processes=128,
@@ -137,7 +138,7 @@ class Copy:
         """Start the restore in a detached container; unless ``fresh``, keep earlier progress."""
         self._remove("container", self.name)
         if fresh:
-            data_volumes.run(self.image, self.volume, FRESH)
+            data_volumes.run(self.image, self.volume, RESET_STATE)
         tags = {"copy": "", "request": request, "plan": json.dumps(plan)}
         # SIGINT is a fast shutdown: it ends the sessions and leaves the data consistent.
         server = replace(
@@ -169,13 +170,13 @@ class Copy:
     def resume(self) -> None:
         """Restart the restore of an earlier command, unless it still runs or failed for good."""
         plan = self.plan()
-        moment = repository.shown(
+        moment = repository.format_time(
             datetime.fromtimestamp(plan["moment"], UTC), self.cluster.settings
         )
         console.print(f"Reprise de la restauration déjà commencée, au {moment}.")
         if self.running():
             return
-        with jobs.logged(self.name) as rows:
+        with jobs.log_reports(self.name) as rows:
             end = jobs.watch(rows, lambda _: None)
         if not end.get("error") or end["outage"]:
             self.start(plan, self._label("request"), fresh=False)
@@ -187,7 +188,7 @@ class Copy:
             FailedError: naming what is missing, and the latest restorable time.
             CitadelleError: if the restore was interrupted and can be resumed.
         """
-        with jobs.logged(self.name, follow=True) as rows:
+        with jobs.log_reports(self.name, follow=True) as rows:
             for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
                 with steps.step(title) as report:
                     self._refuse_failed(row := jobs.watch(rows, report, until))
@@ -199,18 +200,20 @@ class Copy:
             raise CitadelleError(f"Restauration interrompue : {reason}. La même commande reprend.")
         if row.get("error"):
             reason = textwrap.shorten(row["error"], 400, placeholder="…")
-            raise FailedError(target.failure(reason, row["reached"], self.cluster.settings))
+            raise UnreachableTargetError(
+                target.failure_message(reason, row["reached"], self.cluster.settings)
+            )
 
     def last_write(self) -> datetime | None:
         """Return the commit time of the last replayed transaction, or None without one."""
         output = self.sql(LAST_REPLAYED).strip()
         return datetime.fromtimestamp(float(output), UTC) if output else None
 
-    def tell_last_write(self) -> None:
+    def report_last_write(self) -> None:
         """Print the time of the last restored write; the repository may have had no more."""
         if last := self.last_write():
             console.print(
-                f"Dernière écriture revenue : {repository.shown(last, self.cluster.settings)}."
+                f"Dernière écriture revenue : {repository.format_time(last, self.cluster.settings)}."
             )
 
     def remove(self) -> None:
@@ -247,7 +250,7 @@ class Copy:
         engine.containers.stop(self.name, grace=STOP_SECONDS)
 
 
-def bring_back(copy: Copy, steps: Steps) -> None:
+def undo_replayed_drop(copy: Copy, steps: Steps) -> None:
     """If the copy has a half-dropped database, replay again and stop just before its removal.
 
     Replay stops at the first commit after the target. On a quiet cluster that commit is the DROP's
@@ -265,7 +268,7 @@ def bring_back(copy: Copy, steps: Steps) -> None:
 
 def _half_dropped(copy: Copy) -> list[tuple[int, bool]]:
     """Return the OID of each database whose DROP has begun, and whether its files are gone."""
-    rows = (row.split("|") for row in copy.sql(MARKED).split())
+    rows = (row.split("|") for row in copy.sql(HALF_DROPPED).split())
     return [(int(oid), gone == "t") for oid, gone in rows]
 
 
@@ -276,10 +279,10 @@ def _lsn_before_drop(copy: Copy, oid: int) -> str | None:
     programs = f"/usr/lib/postgresql/{plan['version']}/bin"
     for number in range(last, plan["consistent"] - 1, -1)[:SOUGHT_SEGMENTS]:
         segment = f"{int(timeline):08X}{number // 256:08X}{number % 256:08X}"
-        output = engine.execute(copy.name, "sh", "-euc", RECORDS, "sh", segment, programs)
+        output = engine.execute(copy.name, "sh", "-euc", DUMP_SEGMENT, "sh", segment, programs)
         if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", output):
             return found[1]
-        if not END.search(output):
+        if not WALDUMP_END.search(output):
             raise CitadelleError(
                 f"Le rejeu a atteint un DROP DATABASE, et le segment {segment} n'a pas pu être lu "
                 f"({output.strip()[-200:]}). Relancez la restauration, vers un instant antérieur."

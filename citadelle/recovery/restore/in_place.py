@@ -17,12 +17,12 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
-from citadelle.machines.data_volumes import DATA, OWN, PGDATA, refuse_full, within
+from citadelle.machines.data_volumes import CREATE_PGDATA, DATA, PGDATA, refuse_full, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import dr_state, maintenance_state, restore_state
 from citadelle.observe.operations.restore_state import CANCELLING, RESTORING, SETTLED
 from citadelle.recovery.restore import copies, target
-from citadelle.recovery.restore.copies import Copy, FailedError, Request
+from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
 # The folder's name records the stage. Resuming an unfinished restore never overwrites the data that
@@ -34,18 +34,20 @@ if [ ! -e {PENDING} ]; then
 fi
 """
 # Prints how many bytes an interrupted restore has already written.
-TAKEN = f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
+RESTORED_BYTES = (
+    f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
+)
 PUT_BACK = f"""
-if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {OWN}; fi
+if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {CREATE_PGDATA}; fi
 if [ -e {PGDATA}/standby.signal ]; then echo replica
 elif [ -e {PGDATA}/PG_VERSION ]; then echo primary; fi
 """
 # A replica starts empty and copies the primary.
 EMPTY = f"rm -rf {PGDATA}"
-ENDED = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
+KEEP_FORMER = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
 # Queue the new timeline's history for archiving, so that no other timeline takes its number. Clear
 # the recovery settings, which a replica would otherwise inherit with its copy of the data.
-SETTLE = f"""
+FINALIZE = f"""
 cd {PGDATA}
 newest=$(ls pg_wal/*.history | tail -n 1)
 touch "pg_wal/archive_status/$(basename "$newest").ready"
@@ -98,12 +100,14 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
         copy.resume()
     else:
         plan = _plan(copy, request, steps)
-        confirm(repository.shown(datetime.fromtimestamp(plan["moment"], UTC), cluster.settings))
+        confirm(
+            repository.format_time(datetime.fromtimestamp(plan["moment"], UTC), cluster.settings)
+        )
         _start(copy, request, plan, steps)
     try:
         copy.wait(steps)
-        copies.bring_back(copy, steps)
-    except FailedError as error:
+        copies.undo_replayed_drop(copy, steps)
+    except UnreachableTargetError as error:
         try:
             after = cancel(cluster, steps)
         except CitadelleError as other:
@@ -127,13 +131,13 @@ def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
     if Patroni(cluster).leader():
         # Close an earlier restore interrupted after its primary started, to keep its data distinct.
         _keep_former(cluster)
-    if former(cluster):
+    if nodes_with_former_data(cluster):
         raise CitadelleError(
             "Une restauration a déjà eu lieu, et les données d'avant sont encore là : « invoke "
             "restore.forget » les supprime d'abord. Interrompue, elle se termine par « invoke up »."
         )
     with steps.step("Ce moment est-il au dépôt ?"):
-        target.archive_all(cluster, request.to)
+        target.archive_pending_wal(cluster, request.to)
         plan = target.plan(copy.source, request.to, timeline=request.timeline)
         advice = "retrouvez-les à côté du cluster (--aside)"
         target.refuse_version(plan, [cluster.settings.pg_major], advice)
@@ -143,10 +147,10 @@ def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
 
 def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
     cluster = copy.cluster
-    archiving = target.archive_all(cluster, None)
+    archiving = target.archive_pending_wal(cluster, None)
     bootstrap.prepare(cluster, steps)
     with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
-        if archiving and not target.archive_all(cluster, None):
+        if archiving and not target.archive_pending_wal(cluster, None):
             raise CitadelleError(
                 "Le WAL n'arrive plus au dépôt ; aucune donnée n'a été remplacée. « invoke up », "
                 "puis la même commande."
@@ -161,18 +165,22 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
         copy.remove()
         restore_state.write(cluster, RESTORING, request.identity)
         for each in cluster.pg:
-            within(cluster, each, "\n".join([PUT_ASIDE, EMPTY if each != copy.pod else "", OWN]))
+            run_on_node(
+                cluster,
+                each,
+                "\n".join([PUT_ASIDE, EMPTY if each != copy.pod else "", CREATE_PGDATA]),
+            )
         copy.start(plan, request.identity)
 
 
 def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
     cluster = copy.cluster
-    copy.tell_last_write()
+    copy.report_last_write()
     with steps.step("Comptes du cluster, arrêt propre"):
         # The restored passwords may be outdated, and Patroni could not log in.
         accounts.ensure_roles(cluster.topology, copy.sql)
         copy.stop()
-        copy.run("sh", "-euc", SETTLE)
+        copy.run("sh", "-euc", FINALIZE)
         etcd.forget_primary(cluster)
         restore_state.write(cluster, SETTLED, request.identity)
 
@@ -227,7 +235,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     with steps.step("Données d'avant la restauration remises en place"):
         restore_state.write(cluster, CANCELLING)
         copy.remove()
-        roles = {node: within(cluster, node, PUT_BACK).strip() for node in cluster.pg}
+        roles = {node: run_on_node(cluster, node, PUT_BACK).strip() for node in cluster.pg}
         restore_state.write(cluster, "")
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
@@ -242,7 +250,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
 def _keep_former(cluster: Cluster) -> None:
     """Rename the data that were set aside, to keep them until `restore.forget`."""
     for node in cluster.pg:
-        within(cluster, node, ENDED)
+        run_on_node(cluster, node, KEEP_FORMER)
 
 
 def _refuse_full(cluster: Cluster, size: int) -> None:
@@ -253,18 +261,18 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
     )
     for node in cluster.pg:
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
-        needed = size - int(within(cluster, node, TAKEN))
+        needed = size - int(run_on_node(cluster, node, RESTORED_BYTES))
         refuse_full(image, f"{cluster.name}_data-{node}", needed, advice)
 
 
-def former(cluster: Cluster) -> list[str]:
+def nodes_with_former_data(cluster: Cluster) -> list[str]:
     """Return the nodes that still keep the data from before a restore."""
     script = f"if [ -e {FORMER} ]; then echo yes; fi"
-    return [node for node in cluster.pg if within(cluster, node, script).strip()]
+    return [node for node in cluster.pg if run_on_node(cluster, node, script).strip()]
 
 
 def forget_former(cluster: Cluster) -> None:
     """Delete the data from before the last restore."""
-    for node in former(cluster):
-        within(cluster, node, f"rm -rf {FORMER}")
+    for node in nodes_with_former_data(cluster):
+        run_on_node(cluster, node, f"rm -rf {FORMER}")
         console.print(f"{node} : données d'avant la restauration supprimées.")

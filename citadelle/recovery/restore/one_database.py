@@ -27,14 +27,14 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.recovery.restore import side_copy
 from citadelle.recovery.restore import swap as swap_
-from citadelle.recovery.restore.copies import FOLDER, Copy, Request
+from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request
 from citadelle.recovery.restore.swap import Swap
 from citadelle.recovery.restore.target import Plan
 
 # No hba rule names the staging database, and it only ever holds data that the repository has.
 STAGING = "citadelle_restore"
 # These files hold the OID of the fully loaded staging database, and its pg_cron jobs.
-CARRIED, JOBS = f"{FOLDER}/carried", f"{FOLDER}/cron"
+STAGING_OID, JOBS = f"{STATE_FOLDER}/carried", f"{STATE_FOLDER}/cron"
 WRITE = 'cat > "$1.new"; sync "$1.new"; mv "$1.new" "$1"'
 HAS_CRON = "SELECT true FROM pg_extension WHERE extname = 'pg_cron';"
 READ_JOBS = "SELECT coalesce(jsonb_agg(j), '[]') FROM cron.job j;"
@@ -47,7 +47,7 @@ SELECT setval('cron.jobid_seq', max(jobid)) FROM cron.job;
 Confirm = Callable[[str, list[str]], None]
 
 
-def of(cluster: Cluster, name: str) -> Swap:
+def swap_of(cluster: Cluster, name: str) -> Swap:
     """Return the `Swap` of a declared database, on the current primary."""
     leader = Patroni(cluster).require_leader()
     return Swap(cluster.topology, leader, cluster.settings.catalog.database(name))
@@ -60,25 +60,27 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
         CitadelleError: with the cause. Until the swap, the database serves unchanged.
     """
     copy = replace(side_copy.copy_of(cluster), exported=bool(request.export))
-    swap = of(cluster, request.base)
-    oid = int(_read(copy, CARRIED) or 0) if copy.request() == request.identity else 0
-    if oid != swap_.outside(swap.ask, request.base).get("oid"):
+    swap = swap_of(cluster, request.base)
+    oid = int(_read(copy, STAGING_OID) or 0) if copy.request() == request.identity else 0
+    if oid != swap_.read_properties(swap.ask, request.base).get("oid"):
         _require_restorable(swap)
-        slots = swap.today().get("slots", [])
+        slots = swap.current().get("slots", [])
 
         def agreed(plan: Plan) -> None:
             moment = datetime.fromtimestamp(plan["moment"], UTC)
-            confirm(repository.shown(moment, cluster.settings), slots)
+            confirm(repository.format_time(moment, cluster.settings), slots)
 
-        side_copy.bring(cluster, request, steps, agreed)
-        side_copy.require(cluster, request, request.base)
+        side_copy.restore(cluster, request, steps, agreed)
+        side_copy.require_database(cluster, request, request.base)
         # Hours may have passed, and the primary may have changed.
-        if oid != swap_.outside(of(cluster, request.base).ask, STAGING).get("oid"):
+        if oid != swap_.read_properties(swap_of(cluster, request.base).ask, STAGING).get("oid"):
             oid = _load_staging(copy, request.base, steps)
         with steps.step("Sessions coupées, noms échangés"):
-            of(cluster, request.base).run(STAGING, swap_.outside(copy.sql, request.base))
+            swap_of(cluster, request.base).run(
+                STAGING, swap_.read_properties(copy.sql, request.base)
+            )
     else:
-        then = repository.shown(
+        then = repository.format_time(
             datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
         )
         message = (
@@ -87,13 +89,13 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
         )
         console.print(f"[yellow]⚠[/] {plain(message)}", soft_wrap=True)
     with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
-        swap = of(cluster, request.base)
-        swap.settle(oid)
+        swap = swap_of(cluster, request.base)
+        swap.reconcile(oid)
         _restore_cron_jobs(swap, _read(copy, JOBS))
 
 
 def _require_restorable(swap: Swap) -> None:
-    name, found = swap.database.name, declared.look(swap.topology, swap.leader)
+    name, found = swap.database.name, declared.observe(swap.topology, swap.leader)
     if (DATABASE, name) not in found.applied:
         raise CitadelleError(f"« {name} » n'est pas encore en service : d'abord « invoke up ».")
     if "timescaledb" in (one.name for one in swap.database.extensions):
@@ -119,8 +121,8 @@ def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
     counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
     console.print(plain(" ".join((counts, *done.notes))))
     console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
-    oid = int(swap_.outside(of(cluster, name).ask, STAGING)["oid"])
-    _write(copy, CARRIED, str(oid))
+    oid = int(swap_.read_properties(swap_of(cluster, name).ask, STAGING)["oid"])
+    _write(copy, STAGING_OID, str(oid))
     return oid
 
 
@@ -135,7 +137,7 @@ def _restore_cron_jobs(swap: Swap, jobs: str) -> None:
         console.print("[yellow]⚠[/] pg_cron n'y est plus déclarée : ses tâches ne reviennent pas.")
 
 
-def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None]) -> Swap:
+def revert(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None]) -> Swap:
     """Swap a kept database back in, keeping the current one; ``confirm`` gets the live name.
 
     Raises:
@@ -146,16 +148,16 @@ def back(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None])
         raise CitadelleError(
             f"« {kept} » n'est pas l'état gardé d'une base : voir « invoke doctor »."
         )
-    swap = of(cluster, name)
-    if not (then := swap_.outside(swap.ask, kept)):
+    swap = swap_of(cluster, name)
+    if not (then := swap_.read_properties(swap.ask, kept)):
         # An earlier run of this command may have been interrupted after its swap.
-        if today := swap_.outside(swap.ask, name):
-            swap.settle(today["oid"])
+        if current := swap_.read_properties(swap.ask, name):
+            swap.reconcile(current["oid"])
         left = ", ".join(swap.kept()) or "aucun"
         raise CitadelleError(f"« {kept} » n'existe pas, ou sert déjà. États gardés : {left}.")
-    confirm(name, swap.today().get("slots", []))
+    confirm(name, swap.current().get("slots", []))
     swap.run(kept, then | {"limit": -1})
-    swap.settle(then["oid"])
+    swap.reconcile(then["oid"])
     return swap
 
 

@@ -19,15 +19,15 @@ from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
 from citadelle.recovery.restore import copies, target
-from citadelle.recovery.restore.copies import FOLDER, Copy, FailedError, Request
+from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
-DELIVERED = f"{FOLDER}/delivered"
+DELIVERED = f"{STATE_FOLDER}/delivered"
 # This file marks a failed table restore. The copy is then reused for one hour only, because a
 # relative time such as « hier 18 h » changes its meaning.
-SEEN = f"{FOLDER}/seen"
+TABLE_FAILED = f"{STATE_FOLDER}/seen"
 # The script first passes the password line through. A truncated dump gets no COMMIT.
-WHOLE = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
+IN_TRANSACTION = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
 # With an empty password, psql uses the toolbox's pgpass file.
 WITH_PASSWORD = 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"'  # noqa: S105  # a script
 
@@ -46,7 +46,7 @@ def exists(cluster: Cluster) -> bool:
     return volume in owned(cluster, "volume", [engine.where(volume)])
 
 
-def bring(
+def restore(
     cluster: Cluster,
     request: Request,
     steps: Steps,
@@ -77,11 +77,11 @@ def bring(
             raise
     try:
         copy.wait(steps)
-        copies.bring_back(copy, steps)
-    except FailedError as error:
+        copies.undo_replayed_drop(copy, steps)
+    except UnreachableTargetError as error:
         drop(cluster)
         raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
-    copy.tell_last_write()
+    copy.report_last_write()
     return port(cluster)
 
 
@@ -91,7 +91,7 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
         copy.source.prepare(steps)
     with steps.step("Ce moment est-il au dépôt ?"):
         if not request.export:
-            target.archive_all(cluster, request.to)
+            target.archive_pending_wal(cluster, request.to)
         plan = target.plan(copy.source, request.to, timeline=request.timeline)
         # The images of any major version also contain Debian's default version.
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
@@ -103,10 +103,10 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
     copy.start(plan, request.identity)
 
 
-def require(cluster: Cluster, request: Request, database: str) -> None:
+def require_database(cluster: Cluster, request: Request, database: str) -> None:
     """Drop the copy and raise CitadelleError unless the copy has this database."""
     copy = replace(copy_of(cluster), exported=bool(request.export))
-    whole = f"datname = {literal(database)} AND datconnlimit <> {copies.INVALID}"
+    whole = f"datname = {literal(database)} AND datconnlimit <> {copies.INVALID_CONNLIMIT}"
     if not copy.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
         drop(cluster)
         raise CitadelleError(
@@ -128,7 +128,7 @@ def deliver(cluster: Cluster, steps: Steps) -> None:
 
 def _delivered(copy: Copy) -> bool:
     # Neither file exists while the restore is in progress.
-    return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {SEEN} -mmin +60 || true"))
+    return bool(copy.run("sh", "-c", f"ls {DELIVERED} || find {TABLE_FAILED} -mmin +60 || true"))
 
 
 def port(cluster: Cluster) -> int:
@@ -143,7 +143,7 @@ def drop(cluster: Cluster) -> None:
     replace(copy_of(cluster), exported=True).remove()
 
 
-def take_back(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
+def restore_table(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
     """Load a table from the copy into the cluster in one transaction, as the database's owner.
 
     ``password`` is the owner's; APP_USER needs none.
@@ -152,7 +152,7 @@ def take_back(cluster: Cluster, table: str, database: str = "", password: str = 
         CitadelleError: with PostgreSQL's reason, such as an existing table; nothing is changed.
     """
     s = cluster.settings
-    owner = s.databases[database := show.declared(s, database)]
+    owner = s.databases[database := show.declared_database(s, database)]
     # At the target time, the role may not have been allowed to log in yet.
     copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
     dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={owner}"]
@@ -163,8 +163,10 @@ def take_back(cluster: Cluster, table: str, database: str = "", password: str = 
     psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
     path = "pooled" if s.pooling == "strict" else "rw"
     psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
-    into = toolbox.command(cluster, *psql, terminal=False)
-    out = engine.exec_command(copy_of(cluster).name, "sh", "-euc", WHOLE, "sh", *dump, stdin=True)
+    into = toolbox.tools_command(cluster, *psql, terminal=False)
+    out = engine.exec_command(
+        copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump, stdin=True
+    )
     pipe = subprocess.PIPE
     with subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source:
         if source.stdin:
@@ -176,7 +178,7 @@ def take_back(cluster: Cluster, table: str, database: str = "", password: str = 
             source.stdout.close()
         dump_errors = source.stderr.read().decode(errors="replace") if source.stderr else ""
     if source.returncode or taken.returncode:
-        engine.execute(copy_of(cluster).name, "touch", SEEN)
+        engine.execute(copy_of(cluster).name, "touch", TABLE_FAILED)
         load_errors = taken.stderr.decode(errors="replace")
         lines = (load_errors if taken.returncode else dump_errors).strip().splitlines()
         raise CitadelleError(

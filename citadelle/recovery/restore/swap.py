@@ -18,14 +18,14 @@ from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, state
 from citadelle.deploy import render
 from citadelle.model.catalog import Database, Profile
-from citadelle.model.parsing.quoting import LISTS, identifier, literal, suffixed, unlisted
-from citadelle.model.parsing.variables import READER
+from citadelle.model.parsing.quoting import LISTS, identifier, literal, parse_list, suffixed
+from citadelle.model.parsing.variables import READER_SUFFIX
 from citadelle.model.topology import Topology
 
-KEPT = re.compile(r"_avant_\d{8}_\d{6}$")
+KEPT_SUFFIX = re.compile(r"_avant_\d{8}_\d{6}$")
 # pg_dump omits these properties because they belong to the cluster rather than to the database:
 # privileges, settings, slots. A null role means every role.
-OUTSIDE = """
+PROPERTIES = """
 SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
   'comment', shobj_description(d.oid, 'pg_database'),
   'grants', ARRAY(SELECT jsonb_build_array(rolname, privilege_type, is_grantable)
@@ -37,31 +37,33 @@ SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
   'follows', EXISTS (SELECT FROM pg_subscription WHERE subdbid = d.oid AND subenabled))
 FROM pg_database d WHERE datname = {};
 """
-Outside = dict[str, Any]
-NAME = "citadelle swap"
+Properties = dict[str, Any]
+SESSION_NAME = "citadelle swap"
 # RENAME blocks new sessions, then waits five seconds for the others to end. The database thus never
 # has to be closed first, and an interrupted command leaves nothing to reopen.
-LOCKED_OUT = f"""
+TERMINATE_BLOCKERS = f"""
 SELECT count(pg_terminate_backend(a.pid)) FROM pg_stat_activity a
 JOIN pg_locks l ON (l.classid, l.objid) = ('pg_database'::regclass, a.datid)
-JOIN pg_stat_activity renamer ON renamer.pid = l.pid AND renamer.application_name = '{NAME}'
+JOIN pg_stat_activity renamer ON renamer.pid = l.pid AND renamer.application_name = '{SESSION_NAME}'
 WHERE l.mode = 'AccessExclusiveLock' AND l.granted AND renamer.usename = current_user;
 """  # noqa: S608  # built from constants
-TRIES, LOOK_SECONDS = 3, 0.2
+TRIES, POLL_SECONDS = 3, 0.2
 # A standby whose replay does not advance for this long is considered stuck.
 STALLED_SECONDS = 60
 NAMES = "SELECT jsonb_object_agg(datname, oid::int8) FROM pg_database;"
-STAYED = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
+TERMINATE_SESSIONS = (
+    "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
+)
 
 
-def outside(ask: Callable[[str], str], name: str) -> Outside:
+def read_properties(ask: Callable[[str], str], name: str) -> Properties:
     """Return a database's cluster-level properties, or an empty dict if it does not exist."""
-    return dict(json.loads(ask(OUTSIDE.format(literal(name))).strip() or "{}"))
+    return dict(json.loads(ask(PROPERTIES.format(literal(name))).strip() or "{}"))
 
 
 def is_kept(name: str, of: str) -> bool:
     """Tell whether ``name`` is a kept former state of the database ``of``."""
-    return bool((end := KEPT.search(name)) and name == suffixed(of, end[0]))
+    return bool((end := KEPT_SUFFIX.search(name)) and name == suffixed(of, end[0]))
 
 
 @dataclass(frozen=True)
@@ -77,9 +79,9 @@ class Swap:
         seconds = CHECKPOINT_SECONDS
         return run_sql(self.topology, self.leader, sql, database=database, seconds=seconds)
 
-    def today(self) -> Outside:
+    def current(self) -> Properties:
         """Return the live database's properties; raise CitadelleError if it cannot be renamed."""
-        found, name = outside(self.ask, self.database.name), self.database.name
+        found, name = read_properties(self.ask, self.database.name), self.database.name
         if found.get("prepared"):
             raise CitadelleError(
                 f"« {name} » a des transactions préparées (pg_prepared_xacts) : terminez-les, par "
@@ -96,40 +98,40 @@ class Swap:
         found = json.loads(self.ask(NAMES))
         return {name: found[name] for name in sorted(found) if is_kept(name, self.database.name)}
 
-    def run(self, other: str, then: Outside) -> None:
+    def run(self, other: str, then: Properties) -> None:
         """Rename ``other`` to the live name, with the current privileges or else those of ``then``.
 
         Raises:
             CitadelleError: with PostgreSQL's reason; the database then serves as before.
         """
-        today, name = self.today(), self.database.name
+        current, name = self.current(), self.database.name
         # A half-dropped database may already have lost its privileges.
-        accesses = today if today and today["limit"] >= -1 else then
-        found = declared.look(self.topology, self.leader)
+        accesses = current if current and current["limit"] >= -1 else then
+        found = declared.observe(self.topology, self.leader)
         self._prepare(other, accesses, found)
-        sql = f"SET application_name = '{NAME}'; BEGIN;\n"
-        if today:
+        sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
+        if current:
             now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
             kept = identifier(suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
             sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
             # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
-            sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is today else ""
+            sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is current else ""
         sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
-        self._renamed(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
+        self._rename(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
 
-    def _prepare(self, other: str, accesses: Outside, found: state.State) -> None:
+    def _prepare(self, other: str, accesses: Properties, found: state.State) -> None:
         """Apply the current audited tables and role profiles before any client can connect."""
         s, one = self.topology.settings, self.database
         there = Database(other, one.owner, audited=one.audited)
         sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
-        roles = {one.holder(profile): profile for profile in state.profiles(s, one)}
-        if any(grant[0] == suffixed(one.owner, READER) for grant in accesses["grants"]):
-            roles[suffixed(one.owner, READER)] = Profile.READ
+        roles = {one.group_role(profile): profile for profile in state.profiles(s, one)}
+        if any(grant[0] == suffixed(one.owner, READER_SUFFIX) for grant in accesses["grants"]):
+            roles[suffixed(one.owner, READER_SUFFIX)] = Profile.READ
         for role in roles.keys() & found.roles.keys():
-            sql += declared.granted(one.owner, role, roles[role])
+            sql += declared.profile_grants_sql(one.owner, role, roles[role])
         self.ask(sql, other)
 
-    def _access_sql(self, wanted: Outside, found: state.State) -> Iterator[str]:
+    def _access_sql(self, wanted: Properties, found: state.State) -> Iterator[str]:
         """Yield the SQL that sets these privileges and settings, for the roles that exist."""
         name = identifier(self.database.name)
         yield (
@@ -157,28 +159,28 @@ class Swap:
         for role, setting in (*wanted["settings"], *acting):
             key, _, value = setting.partition("=")
             if role is None or role in found.roles:
-                values = ", ".join(map(literal, unlisted(value) if key in LISTS else [value]))
+                values = ", ".join(map(literal, parse_list(value) if key in LISTS else [value]))
                 grantee = identifier(role) if role else "ALL"
                 yield f"ALTER ROLE {grantee} IN DATABASE {name} SET {identifier(key)} = {values};\n"
 
-    def _renamed(self, sql: str) -> None:
+    def _rename(self, sql: str) -> None:
         """Run the rename transaction while terminating the sessions that it waits for."""
         with ThreadPoolExecutor(1) as pool:
             for left in reversed(range(TRIES)):
                 renaming = pool.submit(self.ask, sql)
                 while not renaming.done():
                     with suppress(CitadelleError):  # only the transaction's result matters
-                        self.ask(LOCKED_OUT)
-                    wait([renaming], LOOK_SECONDS)
+                        self.ask(TERMINATE_BLOCKERS)
+                    wait([renaming], POLL_SECONDS)
                 if not (left and "other session" in str(renaming.exception())):
                     renaming.result()
                     return
 
-    def settle(self, oid: int) -> None:
+    def reconcile(self, oid: int) -> None:
         """After the swap, apply databases.yml and end the standby sessions on kept databases."""
-        if outside(self.ask, self.database.name).get("oid") != oid:
+        if read_properties(self.ask, self.database.name).get("oid") != oid:
             raise CitadelleError(f"« {self.database.name} » n'a pas été remplacée : relancez.")
-        declared.again(self.topology, self.leader, self.database)
+        declared.reapply(self.topology, self.leader, self.database)
         kept = self.kept().values()
         for node in (node for node in self.topology.pg if kept and node != self.leader):
             try:
@@ -188,7 +190,7 @@ class Swap:
                 console.print(f"[yellow]⚠[/] {plain(text)}")
                 continue
             self._wait_replayed(node, oid)
-            run_sql(self.topology, node, "".join(map(STAYED.format, kept)))
+            run_sql(self.topology, node, "".join(map(TERMINATE_SESSIONS.format, kept)))
 
     def _wait_replayed(self, node: str, oid: int) -> None:
         """Wait until a standby has replayed the rename, which by itself ends no session there."""

@@ -27,7 +27,7 @@ SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHER
 SLACK = timedelta(seconds=2)
 
 
-def archive_all(cluster: Cluster, to: datetime | None) -> bool:
+def archive_pending_wal(cluster: Cluster, to: datetime | None) -> bool:
     """Make the primary, if any, archive all its pending WAL; return whether it did.
 
     Raises:
@@ -37,10 +37,10 @@ def archive_all(cluster: Cluster, to: datetime | None) -> bool:
         _warn_of_unarchived(cluster)
         return False
     try:
-        backups.flush_whole(cluster)
+        backups.flush_and_check(cluster)
     except CitadelleError as error:
         lacking = _lacking_since(cluster, leader)
-        since = f" depuis le {repository.shown(lacking, cluster.settings)}" if lacking else ""
+        since = f" depuis le {repository.format_time(lacking, cluster.settings)}" if lacking else ""
         if to and lacking and to > lacking:
             raise CitadelleError(f"Le dépôt n'a pas tout{since}.\n{error}") from None
         console.print(f"[yellow]⚠[/] Le dépôt n'a pas tout ce que {leader} a écrit{since}.")
@@ -52,7 +52,7 @@ def _warn_of_unarchived(cluster: Cluster) -> None:
     """Warn of replicas that hold unarchived WAL, which cannot be archived without a primary."""
     for node in cluster.pg:
         with suppress(CitadelleError):
-            if int(postgres.run_sql(cluster.topology, node, backups.KEPT, seconds=10)):
+            if int(postgres.run_sql(cluster.topology, node, backups.UNARCHIVED, seconds=10)):
                 console.print(
                     f"[yellow]⚠[/] {node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
                     "restauration : le promouvoir perdrait moins (« invoke status »)."
@@ -84,7 +84,7 @@ def plan(
     settings = source.cluster.settings
     known = repository.read(found)
     if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
-        raise CitadelleError(failure(found["refusal"], found.get("reached"), settings))
+        raise CitadelleError(failure_message(found["refusal"], found.get("reached"), settings))
     if to and not any(span.start <= to <= span.end + SLACK for span in known.spans()):
         repository.refuse_unreachable(known, to, settings)
     for reason in found["plan"]["skipped"]:
@@ -93,7 +93,7 @@ def plan(
         console.print(
             "[yellow]⚠[/] Cette sauvegarde a des pages abîmées, qui reviendront avec elle."
         )
-    for line in () if timeline else backups.strays(known, settings):
+    for line in () if timeline else backups.stray_timeline_warnings(known, settings):
         console.print(f"[yellow]⚠[/] {line}.")
     latest = max(found["archived"] or 0, found["plan"]["stop"])
     return {**found["plan"], "moment": to.timestamp() if to else latest}
@@ -107,12 +107,12 @@ def refuse_version(plan: Plan, versions: Collection[str], advice: str) -> None:
         )
 
 
-def failure(reason: str, reached: float | None, settings: Settings) -> str:
+def failure_message(reason: str, reached: float | None, settings: Settings) -> str:
     """Explain a failed restore, with the latest restorable time in the syntax of ``--to``."""
     if not reached:
         return f"Restauration impossible : {reason}. Voir « invoke backup.verify »."
     last = datetime.fromtimestamp(reached, ZoneInfo(settings.time_zone))
     return (
         f"Restauration impossible : {reason}.\nDernier moment restaurable : le "
-        f'{repository.shown(last, settings)}, par --to "{last.isoformat(" ")}".'
+        f'{repository.format_time(last, settings)}, par --to "{last.isoformat(" ")}".'
     )

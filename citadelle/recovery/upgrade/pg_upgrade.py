@@ -17,8 +17,8 @@ from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import tuning
 from citadelle.model.topology.disk_layout import WAL
 from citadelle.model.topology.machine import LocatedName
-from citadelle.recovery.restore.copies import PRIVATE
-from citadelle.recovery.upgrade.relaunch import LEFT
+from citadelle.recovery.restore.copies import TMPFS_PATHS
+from citadelle.recovery.upgrade.relaunch import TRASH
 
 # pg_upgrade hard-links the table files, whatever their size, and only rewrites the catalogs.
 SECONDS = 3600
@@ -34,7 +34,7 @@ PREPARE = f"""
 if [ ! -e {PGDATA} ]; then mv {NEXT} {PGDATA}; fi
 control={PGDATA}/global/pg_control
 if [ -e $control.old ]; then mv $control.old $control; fi
-rm -rf {NEXT} {LEFT}
+rm -rf {NEXT} {TRASH}
 if [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; exit; fi
 mkdir -m 750 {NEXT}
 chown --reference={PGDATA} {NEXT}
@@ -63,13 +63,13 @@ $new/pg_upgrade --link --jobs=2 --username="$3" --socketdir=/tmp \\
     exit 1
   }}
 """
-TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {LEFT}; mv {NEXT} {PGDATA}; rm -rf {LEFT}; fi"
+TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {TRASH}; mv {NEXT} {PGDATA}; rm -rf {TRASH}; fi"
 TRIGGER = "SELECT true FROM pg_event_trigger WHERE evtname = 'citadelle_audit';"
 # Removing its digest makes the `up` that ends or undoes the upgrade set the database up again.
 STALE = "UPDATE citadelle.declared SET spec = spec - 'sql' WHERE (kind, name) = ({}, {});"
 
 
-def drop_triggers(ask: collations.Ask) -> None:
+def drop_triggers(ask: collations.RunSql) -> None:
     """Drop the audit event trigger of every database; audited tables stay audited.
 
     pg_upgrade would recreate it without its function, which is in pg_catalog (base.sql.j2).
@@ -81,7 +81,7 @@ def drop_triggers(ask: collations.Ask) -> None:
 
 
 @dataclass(frozen=True)
-class Files:
+class DataDirectory:
     """A data directory on a volume; ``image`` has the binaries of both versions."""
 
     cluster: Cluster
@@ -99,7 +99,7 @@ class Files:
         if self._prepare(after):
             return
         mounts: list[Mount] = [Volume(self.volume, DATA), *(Volume(one, WAL) for one in self.wal)]
-        mounts += [Tmpfs(path, options="mode=1777") for path in PRIVATE]
+        mounts += [Tmpfs(path, options="mode=1777") for path in TMPFS_PATHS]
         container = Confined(
             self.image,
             user="postgres",

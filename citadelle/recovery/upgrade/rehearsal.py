@@ -18,9 +18,9 @@ from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import Copy
 from citadelle.recovery.upgrade import reindex, upgrade
-from citadelle.recovery.upgrade.pg_upgrade import Files, drop_triggers
+from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
 
-UPGRADED, FRESHENED = "pg_upgrade", "Index de textes, extensions, statistiques"
+UPGRADED, REINDEXED = "pg_upgrade", "Index de textes, extensions, statistiques"
 
 
 @dataclass(frozen=True)
@@ -42,14 +42,14 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     backups.require(cluster.topology)
     # The copy runs on the current images, then on the new version's, which are built beside them.
     planner.refuse_pending(cluster)
-    new = upgrade.of_version(cluster, version)
-    upgrade.ready(cluster, new, steps)
+    new = upgrade.with_version(cluster, version)
+    upgrade.prepare_images(cluster, new, steps)
     node = f"{cluster.topology.backup[0]}-version"
     volume = cluster.topology.there(f"{cluster.name}_{node}", node)
     name = cluster.topology.container(node)
     copy, upgraded = Copy(cluster, name, volume), Copy(new, name, volume)
     image = new.topology.there(images.name(new.topology, "pg"), node)
-    backups.flush_whole(cluster)
+    backups.flush_and_check(cluster)
     plan = target.plan(copy.source)
     size = plan["size"]
     copy.remove()
@@ -61,16 +61,16 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
         drop_triggers(copy.sql)
         copy.stop()
         with steps.step(UPGRADED):
-            data = Files(new, image, volume)
+            data = DataDirectory(new, image, volume)
             data.upgrade(cluster.settings.pg_major, version)
             data.take()
         upgraded.start(plan, fresh=False)
         upgraded.wait(Steps())
-        with steps.step(FRESHENED) as report:
-            indexes, refused = reindex.run(
+        with steps.step(REINDEXED) as report:
+            indexes, refused = reindex.reindex_and_analyze(
                 partial(upgraded.sql, seconds=collations.SECONDS), report
             )
-            collations.refuse(indexes, f"invoke upgrade --to {version} --rehearse")
+            collations.raise_if_failed(indexes, f"invoke upgrade --to {version} --rehearse")
     finally:
         copy.remove()
     return Rehearsal(size, dict(steps.durations), refused)
@@ -82,7 +82,7 @@ def show(seen: Rehearsal) -> None:
         f"{count(seen.size / 2**20)} Mio : pg_upgrade en {decimal(seen.durations[UPGRADED])} s. "
         "Les clients du pooler attendront une vingtaine de secondes de plus, pour l'arrêt et le "
         "départ. Les index de textes sont refaits ensuite, en service, en "
-        f"{decimal(seen.durations[FRESHENED])} s ici : d'ici là, une recherche sur du texte peut "
+        f"{decimal(seen.durations[REINDEXED])} s ici : d'ici là, une recherche sur du texte peut "
         "manquer des lignes."
     )
     for reason in seen.refused:

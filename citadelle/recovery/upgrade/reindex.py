@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from citadelle.databases import collations
-from citadelle.databases.collations import Ask
+from citadelle.databases.collations import RunSql
 from citadelle.databases.extensions import update_sql
 
 # Only a superuser's extensions are updated; an application updates those that it created.
@@ -17,7 +17,7 @@ WHERE r.rolsuper AND e.extversion <> a.default_version;
 """
 
 
-def run(ask: Ask, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
+def reindex_and_analyze(ask: RunSql, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
     """After an upgrade, rebuild text indexes, update extensions and refresh statistics.
 
     Returns:
@@ -29,5 +29,5 @@ def run(ask: Ask, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
         indexes += collations.rebuild(ask, name, report, upgraded=True)
         extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
         # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
-        others += collations.refused(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
+        others += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
     return indexes, others

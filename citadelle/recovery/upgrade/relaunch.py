@@ -34,12 +34,12 @@ ROUTED_SECONDS, REPLAYED_SECONDS = 60, 60
 # An expired lease has left etcd within this margin.
 LEASE_SECONDS = 20
 # Data are moved to this folder of the volume before they are deleted.
-LEFT = f"{data_volumes.DATA}/a-jeter"
+TRASH = f"{data_volumes.DATA}/a-jeter"
 # If the data have version $1, move them to $2, replacing what an interrupted command left there.
-LEAVE = f"""
+SET_ASIDE = f"""
 if [ "$({data_volumes.VERSION})" = "$1" ]; then rm -rf "$2"; mv {PGDATA} "$2"; fi
-rm -rf {LEFT}
-{data_volumes.OWN}
+rm -rf {TRASH}
+{data_volumes.CREATE_PGDATA}
 """
 WRITTEN = "SELECT pg_current_wal_flush_lsn();"
 LATE = """
@@ -49,7 +49,9 @@ WHERE state = 'streaming' AND replay_lsn < '{}';
 
 
 @contextmanager
-def held(cluster: Cluster, change: Change, steps: Steps, *, resumed: bool) -> Iterator[Pause]:
+def pause_clients(
+    cluster: Cluster, change: Change, steps: Steps, *, resumed: bool
+) -> Iterator[Pause]:
     """Pause pooled clients, except when resuming: the timers have released them by then."""
     if resumed:
         yield Pause({}, time.monotonic())
@@ -70,12 +72,12 @@ def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
         bootstrap.stop_postgres(cluster)
 
 
-def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) -> None:
+def serve_from(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) -> None:
     """Start the node as primary on its current data, and resume the clients that write."""
     with steps.step(f"{node} : primaire, PostgreSQL {new.settings.pg_major}"):
         env.change(new.home, {MAJOR: new.settings.pg_major})
         compose.write(new)
-        text = data_volumes.within(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
+        text = data_volumes.run_on_node(new, node, f"{new.settings.pg_bin}/pg_controldata {PGDATA}")
         etcd.forget_primary(new, text.partition("system identifier:")[2].split()[0])
     bootstrap.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
@@ -83,13 +85,13 @@ def serve(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) ->
         # After a rollback, the passwords in the data may be outdated.
         accounts.ensure_roles(new.topology, partial(postgres.run_sql, new.topology, node))
         upgrade_state.save(new.home, change)
-    admit(new, node, steps)
+    admit_clients(new, node, steps)
     # Read-only clients wait for a replica, unless the primary may serve them meanwhile.
     everybody = new.settings.haproxy_ro_primary == "secours"
     held.resume(lambda database: everybody or not database.read_only)
 
 
-def admit(cluster: Cluster, leader: str, steps: Steps) -> None:
+def admit_clients(cluster: Cluster, leader: str, steps: Steps) -> None:
     """Start HAProxy again, and wait until it routes writes to the leader."""
     with steps.step("HAProxy : écritures vers ce primaire"):
         engine.containers.start(*map(cluster.topology.container, cluster.haproxy))
@@ -109,12 +111,12 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
     If that node is dead, its synchronous replica has every write and becomes the primary. If it is
     only unreachable from here, or another node took over, the current leader stays.
     """
-    left = join.without(old, containers.silent(old, old.topology.nodes))
+    left = join.without(old, containers.unreachable(old, old.topology.nodes))
     stopped = containers.health(left)[change.kept] not in containers.RUNNING
 
     def missing() -> str | None:
         try:
-            leader = etcd.holder(left)
+            leader = etcd.lock_holder(left)
         except CitadelleError as error:
             return str(error)
         return "tenu" if leader == change.node or not (leader or stopped) else None
@@ -122,7 +124,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
     lease = old.settings.patroni_ttl + LEASE_SECONDS
     with steps.step(f"{change.node} : fin de son bail"), suppress(CitadelleError):
         wait_until(missing, "Bail", lease)
-    if leader := etcd.holder(left):
+    if leader := etcd.lock_holder(left):
         upgrade_state.forget(old.home)
         text = f"{change.node} ne répond pas d'ici ; {leader} sert toujours, rien n'a changé."
     else:
@@ -135,29 +137,29 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
             f"{change.node} s'est tu : PostgreSQL {change.before} sert sur {leader}, rien n'est "
             "perdu. À son retour, ou une fois remplacé (« invoke up ») : « invoke upgrade --back »."
         )
-    admit(left, leader, steps)
+    admit_clients(left, leader, steps)
     with suppress(CitadelleError):  # the lost machine's poolers do not answer
         held.resume()
     bootstrap.start(left, *left.pg)
     return text
 
 
-def follow(cluster: Cluster, stale: str, kept: dict[str, str], steps: Steps) -> None:
+def reclone_replicas(cluster: Cluster, stale: str, kept: dict[str, str], steps: Steps) -> None:
     """Make every node that still has data of version ``stale`` copy the primary again.
 
     ``kept`` maps a node to the folder that keeps its old data; the other nodes delete theirs.
     """
     with steps.step("Réplicas : données de l'autre version écartées"):
         for node in cluster.pg:
-            script = f"set -- {stale} {kept.get(node, LEFT)}\n{LEAVE}"
-            data_volumes.within(cluster, node, script)
+            script = f"set -- {stale} {kept.get(node, TRASH)}\n{SET_ASIDE}"
+            data_volumes.run_on_node(cluster, node, script)
         bootstrap.start(cluster, *cluster.pg)
 
 
-def wait_reader(cluster: Cluster, held: Pause, steps: Steps) -> None:
+def wait_replica(cluster: Cluster, held: Pause, steps: Steps) -> None:
     """Keep read-only clients paused until a replica serves them, or the pause times out."""
     if not held.held:
         return
     routing = Routing(cluster)
     with suppress(CitadelleError), steps.step("Un réplica sert les lectures"):
-        wait_until(lambda: haproxy.unread(routing.routes()), "Lectures", held.left())
+        wait_until(lambda: haproxy.no_read_replica(routing.routes()), "Lectures", held.left())

@@ -29,25 +29,25 @@ from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import Change, Stage
 from citadelle.recovery.upgrade import reindex, relaunch
-from citadelle.recovery.upgrade.pg_upgrade import Files, drop_triggers
-from citadelle.recovery.upgrade.relaunch import LEFT
+from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
+from citadelle.recovery.upgrade.relaunch import TRASH
 
 FORMER = f"{DATA}/avant-version"
-RETURN = f"""
+RESTORE_FORMER = f"""
 if [ -e {FORMER} ]; then
-  if [ -e {PGDATA} ]; then rm -rf {LEFT}; mv {PGDATA} {LEFT}; fi
+  if [ -e {PGDATA} ]; then rm -rf {TRASH}; mv {PGDATA} {TRASH}; fi
   mv {FORMER} {PGDATA}
 fi
 """
-GIVE_UP = f"if [ -e {FORMER} ]; then rm -rf {LEFT}; mv {FORMER} {LEFT}; fi; rm -rf {LEFT}"
+DELETE_FORMER = f"if [ -e {FORMER} ]; then rm -rf {TRASH}; mv {FORMER} {TRASH}; fi; rm -rf {TRASH}"
 # $1 is the former version. An interrupted upgrade may have left its data in PGDATA.
-PRESENT = f"""
+HAS_FORMER = f"""
 if [ -e {FORMER}/global/pg_control ] || [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; fi
 """
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 
 
-def of_version(cluster: Cluster, version: str) -> Cluster:
+def with_version(cluster: Cluster, version: str) -> Cluster:
     """Return the cluster with another major version, without changing .env.
 
     Raises:
@@ -60,7 +60,7 @@ def of_version(cluster: Cluster, version: str) -> Cluster:
     return cluster.with_settings(pg_major=version)
 
 
-def ready(cluster: Cluster, new: Cluster, steps: Steps) -> None:
+def prepare_images(cluster: Cluster, new: Cluster, steps: Steps) -> None:
     """Build and send the new images; CitadelleError if they are vulnerable or lack a library."""
     own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
     # Rebuild the vulnerable images of an earlier attempt: Debian may have a fix by now.
@@ -89,21 +89,21 @@ def run(cluster: Cluster, version: str, steps: Steps) -> None:
     """
     interrupted = _interrupted(cluster, version)
     change = interrupted or _begin(cluster, version, steps)
-    old, new = of_version(cluster, change.before), of_version(cluster, version)
+    old, new = with_version(cluster, change.before), with_version(cluster, version)
     if change.stage is Stage.FORTH:
-        with relaunch.held(old, change, steps, resumed=bool(interrupted)) as held:
+        with relaunch.pause_clients(old, change, steps, resumed=bool(interrupted)) as held:
             _upgrade(old, new, change, held, steps)
             change = dataclasses.replace(change, stage=Stage.AHEAD)
-            relaunch.serve(new, change.node, change, held, steps)
-            relaunch.follow(new, change.before, {change.kept: FORMER}, steps)
-            relaunch.wait_reader(new, held, steps)
+            relaunch.serve_from(new, change.node, change, held, steps)
+            relaunch.reclone_replicas(new, change.before, {change.kept: FORMER}, steps)
+            relaunch.wait_replica(new, held, steps)
     else:
-        relaunch.follow(new, change.before, {change.kept: FORMER}, steps)
+        relaunch.reclone_replicas(new, change.before, {change.kept: FORMER}, steps)
     _finish(new, steps, f"invoke upgrade --to {version}")
     upgrade_state.save(cluster.home, dataclasses.replace(change, stage=Stage.KEPT))
 
 
-def back(cluster: Cluster, steps: Steps) -> None:
+def roll_back(cluster: Cluster, steps: Steps) -> None:
     """Roll back to the data from before the upgrade; every write since then is lost.
 
     Raises:
@@ -111,10 +111,10 @@ def back(cluster: Cluster, steps: Steps) -> None:
     """
     served = [Stage.FORTH] if cluster.settings.pg_major == _require_change(cluster).to else []
     change = _require_stage(cluster, Stage.AHEAD, Stage.BACK, Stage.UNDONE, *served)
-    old, resumed = of_version(cluster, change.before), change.stage is Stage.BACK
+    old, resumed = with_version(cluster, change.before), change.stage is Stage.BACK
     if change.stage not in (Stage.BACK, Stage.UNDONE):
-        if not data_volumes.within(
-            cluster, change.kept, f"set -- {change.before}\n{PRESENT}"
+        if not data_volumes.run_on_node(
+            cluster, change.kept, f"set -- {change.before}\n{HAS_FORMER}"
         ).strip():
             raise CitadelleError(
                 f"{change.kept} n'a plus les données de PostgreSQL {change.before}."
@@ -127,19 +127,22 @@ def back(cluster: Cluster, steps: Steps) -> None:
     validate.settings(old)
     image_build.send(old, steps)
     if change.stage is Stage.BACK:
-        with relaunch.held(cluster, change, steps, resumed=resumed) as held:
+        with relaunch.pause_clients(cluster, change, steps, resumed=resumed) as held:
             relaunch.stop(cluster, steps, whole=False)
             with steps.step(f"{change.kept} : données de PostgreSQL {change.before}"):
-                data_volumes.within(old, change.kept, RETURN)
+                data_volumes.run_on_node(old, change.kept, RESTORE_FORMER)
             change = dataclasses.replace(change, stage=Stage.UNDONE)
-            relaunch.serve(old, change.kept, change, held, steps)
-            relaunch.follow(old, change.to, {}, steps)
-            relaunch.wait_reader(old, held, steps)
+            relaunch.serve_from(old, change.kept, change, held, steps)
+            relaunch.reclone_replicas(old, change.to, {}, steps)
+            relaunch.wait_replica(old, held, steps)
     else:
-        if data_volumes.within(old, change.node, data_volumes.VERSION).strip() == change.before:
+        if (
+            data_volumes.run_on_node(old, change.node, data_volumes.VERSION).strip()
+            == change.before
+        ):
             # Its machine died during pg_upgrade.
             _data_directory(old, change).undo(change.before)
-        relaunch.follow(old, change.to, {}, steps)
+        relaunch.reclone_replicas(old, change.to, {}, steps)
     _finish(old, steps, "invoke upgrade --back")
     upgrade_state.forget(cluster.home)
 
@@ -147,7 +150,7 @@ def back(cluster: Cluster, steps: Steps) -> None:
 def keep(cluster: Cluster) -> Change:
     """Delete the data from before the upgrade, and return the finished change."""
     change = _require_stage(cluster)
-    data_volumes.within(cluster, change.kept, GIVE_UP)
+    data_volumes.run_on_node(cluster, change.kept, DELETE_FORMER)
     upgrade_state.forget(cluster.home)
     return change
 
@@ -184,12 +187,12 @@ def _require_stage(cluster: Cluster, *stages: Stage) -> Change:
 
 def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     """Check the cluster and return the upgrade to run; raise CitadelleError if it is unsafe."""
-    before, new = cluster.settings.pg_major, of_version(cluster, version)
+    before, new = cluster.settings.pg_major, with_version(cluster, version)
     if int(version) <= int(before):
         raise CitadelleError(f"Les données sont déjà de PostgreSQL {before}.")
     planner.refuse_pending(cluster)
     # Build first: the leader may change during a build of several minutes.
-    ready(cluster, new, steps)
+    prepare_images(cluster, new, steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
         seen = status.health(cluster).require()
         kept = next(m.name for m in seen.members if m.role == "sync_standby")
@@ -202,11 +205,11 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     return Change(before, version, leader, kept, datetime.now(UTC).isoformat(timespec="seconds"))
 
 
-def _data_directory(cluster: Cluster, change: Change) -> Files:
+def _data_directory(cluster: Cluster, change: Change) -> DataDirectory:
     """Return the data directory that pg_upgrade works on."""
     image = cluster.topology.there(images.name(cluster.topology, "pg"), change.node)
     own = wal(cluster.topology, change.node)
-    return Files(cluster, image, f"{cluster.name}_data-{change.node}", own)
+    return DataDirectory(cluster, image, f"{cluster.name}_data-{change.node}", own)
 
 
 def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Steps) -> None:
@@ -217,14 +220,14 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
         with steps.step(f"pg_upgrade : PostgreSQL {change.before} → {change.to}"):
             data.upgrade(change.before, change.to)
     except CitadelleError as error:
-        if containers.silent(old, [change.node]):
+        if containers.unreachable(old, [change.node]):
             text = relaunch.serve_without(old, change, held, steps)
             raise CitadelleError(f"{error}\n{text}") from None
         if not data.undo(change.before):
             raise
         upgrade_state.forget(old.home)
         bootstrap.start_primary(old, change.node)
-        relaunch.admit(old, change.node, steps)
+        relaunch.admit_clients(old, change.node, steps)
         held.resume()
         bootstrap.up(old)
         raise CitadelleError(
@@ -238,7 +241,7 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
     bootstrap.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
     with steps.step("Index de textes, extensions, statistiques") as report:
-        indexes, problems = reindex.run(collations.on_primary(cluster), report)
+        indexes, problems = reindex.reindex_and_analyze(collations.on_primary(cluster), report)
     with steps.step("Réplicas copiés du primaire") as report:
         readiness.wait_replicas(cluster, report)
     steps.durations += bootstrap.up(cluster).durations
@@ -247,4 +250,4 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
             backups.take(cluster, "full", report)
     for problem in problems:
         console.print(f"[yellow]![/] {plain(problem)}")
-    collations.refuse(indexes, again)
+    collations.raise_if_failed(indexes, again)

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from citadelle.airgap import repositories, wanted
-from citadelle.airgap.repositories import Depots
+from citadelle.airgap.repositories import RepositorySet
 from citadelle.airgap.target import ARCHITECTURES, RELEASES, Target
 
 TARGETS = [Target(el, arch, "17") for el in RELEASES for arch in ARCHITECTURES]
@@ -16,12 +16,12 @@ DISTRIBUTIONS = ("rocky", "alma")
 ROLES = ("postgresql", "patroni", "etcd", "haproxy", "pgbouncer", "sauvegarde", "diagnostic")
 
 
-def depots(target: Target, distribution: str, folder: Path) -> Depots:
+def depots(target: Target, distribution: str, folder: Path) -> RepositorySet:
     """Load depots.yml as an operator would who chose a distribution."""
-    text = repositories.FILE.read_text(encoding="utf-8")
+    text = repositories.REPOSITORIES_FILE.read_text(encoding="utf-8")
     path = folder / "depots.yml"
     path.write_text(text.replace("distribution: rocky\n", f"distribution: {distribution}\n", 1))
-    return repositories.load(path, target)
+    return repositories.load_repositories(path, target)
 
 
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
@@ -50,7 +50,7 @@ def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution:
 
 def test_every_key_serves(tmp_path: Path) -> None:
     """A pinned key that nothing uses is one too many to trust."""
-    pinned = yaml.safe_load(repositories.FILE.read_text(encoding="utf-8"))["cles"]
+    pinned = yaml.safe_load(repositories.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]
     used = {
         key.name
         for target in TARGETS
@@ -63,7 +63,7 @@ def test_every_key_serves(tmp_path: Path) -> None:
 
 def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
     """Every address starts with a variable: nothing else is to be changed."""
-    content = yaml.safe_load(repositories.FILE.read_text(encoding="utf-8"))
+    content = yaml.safe_load(repositories.REPOSITORIES_FILE.read_text(encoding="utf-8"))
     addresses = [one["url"] for one in content["depots"].values()]
     addresses += [one["source"] for one in content["cles"].values()]
 
@@ -73,7 +73,7 @@ def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_each_target_gets_each_role(target: Target) -> None:
     """No role is emptied by its conditions."""
-    found = {one.role for one in wanted.load(wanted.FILE, target)}
+    found = {one.role for one in wanted.load_packages(wanted.PACKAGES_FILE, target)}
 
     assert set(ROLES) <= found
 
@@ -81,12 +81,14 @@ def test_each_target_gets_each_role(target: Target) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_only_diagnostics_are_optional(target: Target) -> None:
     """A cluster without one of its components is no cluster."""
-    found = wanted.load(wanted.FILE, target)
+    found = wanted.load_packages(wanted.PACKAGES_FILE, target)
 
     assert {one.role for one in found if one.optional} <= {"diagnostic"}
 
 
-@pytest.mark.parametrize("path", [repositories.FILE, wanted.FILE], ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "path", [repositories.REPOSITORIES_FILE, wanted.PACKAGES_FILE], ids=lambda path: path.name
+)
 def test_every_paragraph_is_explained(path: Path) -> None:
     """An operator who reads a paragraph finds in it what it is for."""
     paragraphs = path.read_text(encoding="utf-8").strip().split("\n\n")

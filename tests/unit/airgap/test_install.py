@@ -136,7 +136,7 @@ def test_images_that_the_cluster_may_take(bundle: Bundle, target: Path, docker: 
     bundles.has_image(docker, mine, bundles.LAYERS)
     bundle.install(target, docker=docker)
 
-    noted = json.loads((target / bundled.CARRIED.name).read_bytes())
+    noted = json.loads((target / bundled.VERIFIED_FILE.name).read_bytes())
     assert noted == {bundles.IMAGE["name"]: mine}
 
 

@@ -33,7 +33,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Home:
 @pytest.fixture(scope="module")
 def signer(tmp_path_factory: pytest.TempPathFactory) -> Signer:
     """The operator's key."""
-    return minisign.own(tmp_path_factory.mktemp("key") / "citadelle.key")[0]
+    return minisign.load_or_create(tmp_path_factory.mktemp("key") / "citadelle.key")[0]
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ def bundle(tmp_path: Path) -> Path:
 @pytest.fixture
 def search(home: Home, signer: Signer, bundle: Path) -> Callable[[], secret_scan.Result]:
     """Search the bundle as an export does."""
-    needles = leaks.needles(factory.cluster(home), signer)
+    needles = leaks.secret_patterns(factory.cluster(home), signer)
     return lambda: leaks.require_none(bundle, needles)
 
 
@@ -129,7 +129,7 @@ def test_anyone_s_key_is_found(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
     """A private key that this cluster knows nothing of."""
-    stranger = pem(minisign.own(bundle / "cle")[0])
+    stranger = pem(minisign.load_or_create(bundle / "cle")[0])
     (bundle / "cle").unlink()
     (bundle / "cle.pub").unlink()
     (bundle / "fuite.txt").write_bytes(stranger)
@@ -144,7 +144,7 @@ def test_key_across_two_blocks_is_found(signer: Signer, cut: int) -> None:
     content = b"x" * 200 + pem(signer)
     found: list[str] = []
     pieces = [content[: 200 + cut], content[200 + cut :]]
-    list(leaks._watched("ici", pieces, found))
+    list(leaks._scan_for_key("ici", pieces, found))
 
     assert found == ["ici"]
 
@@ -161,7 +161,7 @@ def test_key_in_a_layer_is_found(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
     """The file of the image is named."""
-    stranger = pem(minisign.own(bundle.parent / "cle" / "autre.key")[0])
+    stranger = pem(minisign.load_or_create(bundle.parent / "cle" / "autre.key")[0])
     (bundle / "images" / "images.tar").write_bytes(layer("etc/ssl/private/x.key", stranger))
 
     with pytest.raises(CitadelleError, match=r"layers/1\.tar:etc/ssl/private/x\.key"):
@@ -172,7 +172,7 @@ def test_public_private_key_passes(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
     """GnuTLS's own test keys, which everyone has."""
-    stranger = pem(minisign.own(bundle.parent / "cle" / "autre.key")[0])
+    stranger = pem(minisign.load_or_create(bundle.parent / "cle" / "autre.key")[0])
     (bundle / "images" / "images.tar").write_bytes(layer(GNUTLS, stranger))
 
     assert search().places == 2

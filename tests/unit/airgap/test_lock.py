@@ -61,7 +61,7 @@ def test_line_without_version_or_hash_is_refused(tmp_path: Path, line: str) -> N
 
 
 @pytest.mark.parametrize("one", wheels.sets(), ids=lambda one: one.place)
-def test_project_s_locks_are_read(one: wheels.Set) -> None:
+def test_project_s_locks_are_read(one: wheels.WheelSet) -> None:
     """Both locks, for every Python of the bundle."""
     assert len(lock.read(one.lock, one.python, "x86_64")) > 15
 

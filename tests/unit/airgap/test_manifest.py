@@ -22,7 +22,7 @@ FILES = {"airgap-verify": b"v", "images/images.tar": b"im", "licences/LICENSE": 
 @pytest.fixture
 def signer(tmp_path: Path) -> Signer:
     """The operator's key."""
-    return minisign.own(tmp_path / "key" / "citadelle.key")[0]
+    return minisign.load_or_create(tmp_path / "key" / "citadelle.key")[0]
 
 
 @pytest.fixture

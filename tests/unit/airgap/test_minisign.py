@@ -30,7 +30,7 @@ def key(tmp_path: Path) -> Path:
 @pytest.fixture
 def signer(key: Path) -> Signer:
     """The operator's key."""
-    return minisign.own(key)[0]
+    return minisign.load_or_create(key)[0]
 
 
 def minisign_says(folder: Path, signature: str, content: bytes, public: str) -> int:
@@ -61,15 +61,15 @@ def test_minisign_refuses(signer: Signer, tmp_path: Path, changed: str) -> None:
     elif changed == "comment":
         signature = signature.replace("1.0.0", "2.0.0")
     else:
-        public = minisign.own(tmp_path / "other.key")[0].public_file()
+        public = minisign.load_or_create(tmp_path / "other.key")[0].public_file()
 
     assert minisign_says(tmp_path, signature, content, public) != 0
 
 
 def test_key_is_drawn_once(key: Path) -> None:
     """The other side compares one fingerprint for years."""
-    first, drawn = minisign.own(key)
-    second, again = minisign.own(key)
+    first, drawn = minisign.load_or_create(key)
+    second, again = minisign.load_or_create(key)
 
     assert (drawn, again, first.fingerprint) == (True, False, second.fingerprint)
 

@@ -150,12 +150,12 @@ def test_licence_of_a_wheel(fields: list[str], expected: list[str]) -> None:
     for name, _, value in (field.partition(": ") for field in fields):
         about[name] = value
 
-    assert licences.names_of_wheel(about) == expected
+    assert licences.wheel_licence_names(about) == expected
 
 
 def test_licences_of_a_debian_package() -> None:
     """Each short name once, in its order; the texts are not names."""
-    assert licences.names_of_copyright(COPYRIGHT) == ["GPL-2+", "MIT"]
+    assert licences.debian_licence_names(COPYRIGHT) == ["GPL-2+", "MIT"]
 
 
 def test_licence_texts_of_a_wheel(tmp_path: Path) -> None:
@@ -163,7 +163,7 @@ def test_licence_texts_of_a_wheel(tmp_path: Path) -> None:
     texts = {"licenses/LICENSE": "un", "licenses/vendor/COPYING": "deux", "LICENSE.txt": "trois"}
     path = wheel(tmp_path, "py3", {**texts, "RECORD": "non"})
 
-    assert licences.of_wheel(path) == {
+    assert licences.wheel_licence_texts(path) == {
         "some-thing/licenses/LICENSE": b"un",
         "some-thing/licenses/vendor/COPYING": b"deux",
         "some-thing/LICENSE.txt": b"trois",
@@ -175,4 +175,4 @@ def test_wheel_that_leads_outside_is_refused(tmp_path: Path) -> None:
     path = wheel(tmp_path, "py3", {"licenses/../../../LICENSE": "non"})
 
     with pytest.raises(CitadelleError, match="suspect"):
-        licences.of_wheel(path)
+        licences.wheel_licence_texts(path)

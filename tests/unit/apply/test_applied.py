@@ -32,7 +32,7 @@ def homes(tmp_path, etcd):
     first, second = Home(tmp_path / "a"), Home(tmp_path / "b")
     first.path.mkdir()
     env.create(first)
-    env.place(first)
+    env.create_inventory(first)
     pki.ensure(Cluster.load(first))
     shutil.copytree(first.path, second.path)
     apply(first)
@@ -114,7 +114,7 @@ def test_bucket_is_given_up_with_its_secret(homes, etcd):
     """The former address, without its secret, is a cluster that cannot be rendered."""
     home = homes[0]
     bucket = {"ADDRESS": "192.0.2.9", "NAME": "s3.test", "BUCKET": "copies", "KEY": "compte"}
-    bucket |= {"SECRET": env.draw(), "CA": "build/pki/server/ca.crt"}
+    bucket |= {"SECRET": env.generate_secret(), "CA": "build/pki/server/ca.crt"}
     apply(home, **{f"BACKUP_S3_{name}": value for name, value in bucket.items()})
     seen = Model(desired.of(Cluster.load(home))).observe()
     seen = replace(seen, record=etcd[-1])
@@ -122,6 +122,6 @@ def test_bucket_is_given_up_with_its_secret(homes, etcd):
     wanted = desired.of(cluster := Cluster.load(home))
     seen = replace(seen, health=Model(wanted).observe().health)
 
-    found = planner.explained(cluster, planner.Plan(planner.plan(wanted, seen), wanted, seen))
+    found = planner.with_causes(cluster, planner.Plan(planner.plan(wanted, seen), wanted, seen))
 
     assert "remove backup1-s3" in [f"{one.kind} {one.target}" for one in found.actions]

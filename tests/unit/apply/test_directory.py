@@ -34,7 +34,7 @@ def test_called_only_for_new_settings(delivered, environment, called):
         observed=SimpleNamespace(files=files, environment=environment),
     )
 
-    assert directory.changes(found) is called
+    assert directory.settings_changed(found) is called
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import yaml
 
 from citadelle.apply.plan.actions import Change, Kind
 from citadelle.apply.plan.diff import plan
-from citadelle.audit.controls.rights import expected
+from citadelle.audit.controls.rights import expected_containers
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import compose, delivery, disk_checks
@@ -44,7 +44,7 @@ def test_containers_mount_what_the_audit_expects(ready):
     """WAL and gauges included, and each is a volume that is made."""
     cluster = factory.cluster(ready.home, **DISKS)
     found = yaml.safe_load(compose.file(cluster.topology, delivery.digests(cluster)))
-    for row in expected(cluster.topology):
+    for row in expected_containers(cluster.topology):
         mounts = [mount.split(":") for mount in found["services"][row.name]["volumes"]]
         assert {(f"{cluster.name}_{v}", at, not ro) for v, at, *ro in mounts} == row.mounts
         assert {volume for volume, *_ in mounts} <= found["volumes"].keys()
@@ -76,7 +76,7 @@ def test_images_without_python_are_upgraded_first(ready, monkeypatch):
         raise CitadelleError('exec: "python3": executable file not found in $PATH: unknown.')
 
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: {"citadelle/pod:a": "sha256:1"})
-    monkeypatch.setattr(engine.api, "listed", lambda *_: [])
+    monkeypatch.setattr(engine.api, "list_objects", lambda *_: [])
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
         disk_checks.check(factory.cluster(ready.home, **DISKS))

@@ -48,7 +48,7 @@ class Quorum:
 def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
     """Put one in the place of the real one."""
     found = Quorum(leader)
-    monkeypatch.setattr(etcd_member, "root", lambda *_: found)
+    monkeypatch.setattr(etcd_member, "root_client", lambda *_: found)
     return found
 
 
@@ -56,7 +56,7 @@ def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
 def test_described_member_leads(monkeypatch: pytest.MonkeyPatch, leader: str, then: str) -> None:
     """Else a healthy cluster would seem to have no leader."""
     found = quorum(monkeypatch, leader)
-    etcd_member.lead_within(CLUSTER)
+    etcd_member.ensure_listed_leader(CLUSTER)
 
     assert found.leader == then
 

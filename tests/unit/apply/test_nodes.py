@@ -75,12 +75,12 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(containers, "inspected", found.inspected)
     monkeypatch.setattr(leave, "Patroni", lambda *_: found)
     monkeypatch.setattr(executor, "prepare", lambda cluster, **_: found.observe(cluster))
-    monkeypatch.setattr(executor, "rolling_only", Status.require)
+    monkeypatch.setattr(executor, "require_rolling", Status.require)
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(pki, "require", lambda _: None)
     monkeypatch.setattr(dr_state, "refuse", lambda *_: None)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: found.followers)
-    monkeypatch.setattr(preflight, "with_data", lambda _: set())
+    monkeypatch.setattr(preflight, "nodes_with_data", lambda _: set())
     return found
 
 
@@ -93,7 +93,7 @@ def test_first_repository_is_an_ordinary_up(
     """Its agents are absent in pods that stay; those of one that was lost are there."""
     scene.absent, scene.beside = ("backup1",), beside
 
-    assert join.joining(factory.CLUSTER) == expected
+    assert join.joining_nodes(factory.CLUSTER) == expected
 
 
 @pytest.mark.parametrize("beside", [(), ("backup1-drill",)], ids=["", "after a new version"])
@@ -101,7 +101,7 @@ def test_new_node_joins_a_healthy_cluster(scene: Scene, beside: tuple[str, ...])
     """No other node has lost a container; a new version's are started with it."""
     scene.absent, scene.beside = ("pg4",), beside
 
-    assert join.joining(FOUR) == ("pg4",)
+    assert join.joining_nodes(FOUR) == ("pg4",)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_ordinary_start(scene: Scene, absent: tuple[str, ...], roles: dict[str, 
     scene.absent = absent
     scene.roles |= roles
 
-    assert join.joining(FOUR) == ()
+    assert join.joining_nodes(FOUR) == ()
 
 
 def never() -> None:

@@ -11,7 +11,7 @@ from citadelle.apply import applied
 from citadelle.base import release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import HOME_VARIABLE, Home
-from citadelle.commands.shared import alone
+from citadelle.commands.shared import cluster_lock
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 
@@ -36,7 +36,7 @@ class Site:
 def site(tmp_path, monkeypatch):
     """Applied by 1.10.0; the tool is now 1.9.0."""
     env.create(home := Home(tmp_path))
-    env.place(home)
+    env.create_inventory(home)
     found = Site(Cluster.load(home))
     pki.ensure(found.cluster)
     monkeypatch.setenv(HOME_VARIABLE, str(tmp_path))
@@ -51,7 +51,7 @@ def site(tmp_path, monkeypatch):
 
 def begins(task):
     """Tell that a command gets to its work."""
-    with alone(task):
+    with cluster_lock(task):
         return True
 
 

@@ -127,7 +127,7 @@ def test_silent_machine_is_told(monkeypatch: pytest.MonkeyPatch, home: Home) -> 
     """What it has does not run for all that we know: the command did not do its work."""
     fake = Engine(pg3_gw=FAILED)
     found = {TOPOLOGY.short(c.name): c for c in fake.find(*fake.names(""))}
-    monkeypatch.setattr(containers, "look", lambda _: (found, {"srv2": "srv2 ne répond pas"}))
+    monkeypatch.setattr(containers, "observe", lambda _: (found, {"srv2": "srv2 ne répond pas"}))
 
     with pytest.raises(CitadelleError, match="srv2 ne répond pas : rien n'y a été relancé"):
         run(monkeypatch, home, fake)

@@ -7,21 +7,21 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply.switchover.drain import Wait
+from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.apply.switchover.pause import paused
 from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import Order
+from citadelle.clients.pgbouncer import AdminCommand
 from tests.laboratory import PGBOUNCER
 from tests.unit import fake_poolers
 from tests.unit.factory import CLUSTER
 from tests.unit.fake_poolers import DATABASES, Scene
 
 HOME = Home(Path("nowhere"))
-IMPATIENT = Wait(DrainTimeout(0))
+IMPATIENT = DrainOptions(DrainTimeout(0))
 EVERYTHING = len(PGBOUNCER) * len(DATABASES)
 
 
@@ -57,11 +57,11 @@ def test_body_that_fails_resumes(scene: Scene, error: BaseException) -> None:
 def test_late_pause_resumes_all(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """One long transaction on one pooler: the others are let go too, and the message says so."""
 
-    def give(orders: Sequence[Order], seconds: float, _idle: object) -> list[Order]:
+    def give(orders: Sequence[AdminCommand], seconds: float, _idle: object) -> list[AdminCommand]:
         scene.give(orders, seconds)
         return [orders[-1]]
 
-    monkeypatch.setattr(pgbouncer, "give", give)
+    monkeypatch.setattr(pgbouncer, "send_commands", give)
     expected = f"{PGBOUNCER[-1]}/app_ro .plus de 2 s.*Rien n'a été changé"
     with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps(), wait=IMPATIENT):
         scene.events.append("body")
@@ -73,10 +73,12 @@ def test_late_pause_resumes_all(scene: Scene, monkeypatch: pytest.MonkeyPatch) -
 def test_order_that_never_came_is_no_problem(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """RESUME of what was not paused yet: PgBouncer says so, and that is success."""
 
-    def nothing(orders: Sequence[Order], _seconds: float, _idle: object) -> list[Order]:
+    def nothing(
+        orders: Sequence[AdminCommand], _seconds: float, _idle: object
+    ) -> list[AdminCommand]:
         return list(orders)
 
-    monkeypatch.setattr(pgbouncer, "give", nothing)
+    monkeypatch.setattr(pgbouncer, "send_commands", nothing)
     with (
         pytest.raises(CitadelleError, match="PAUSE impossible"),
         paused(CLUSTER, Steps(), wait=IMPATIENT),

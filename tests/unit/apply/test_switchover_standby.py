@@ -14,4 +14,4 @@ def test_one_late_answer_does_not_end_it(ready, monkeypatch):
 
     monkeypatch.setattr(Patroni, "request", late)
 
-    assert switchover._alone(Patroni(ready), "pg1") == "pg1 ne répond pas"
+    assert switchover._missing_standby(Patroni(ready), "pg1") == "pg1 ne répond pas"

@@ -15,7 +15,7 @@ from citadelle.apply.switchover.resume_timer import (
     DISARM,
     LIMIT_SECONDS,
     TIMER,
-    Switch,
+    Timers,
     timer_arguments,
 )
 from citadelle.base.workspace import ROOT
@@ -158,7 +158,7 @@ def test_disarm_twice(box: Path) -> None:
 def test_timer_knows_its_own_databases() -> None:
     """Each pooler resumes what it has; nothing that it is given is a secret."""
     databases = [Database(pooler, "app", False, False) for pooler in ("pgbouncer1", "pgbouncer2")]
-    arguments = timer_arguments(Switch(CLUSTER.topology, TOKEN), databases, "pgbouncer1")
+    arguments = timer_arguments(Timers(CLUSTER.topology, TOKEN), databases, "pgbouncer1")
 
     assert arguments[1:3] + arguments[5:] == [TOKEN, str(resume_timer.TIMER_SECONDS), "app"]
     secrets = [s.reveal() for s in CLUSTER.settings.secrets().values()]

@@ -13,14 +13,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
-from citadelle.deploy.packages import Newer, Package
+from citadelle.deploy.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
 OLD, NEW = "abc-20261101-0800", "abc-20261201-0800"
 CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
-FIX = Newer("curl", CURL.version, "8.14.1-2+deb13u7", security=True)
+FIX = Update("curl", CURL.version, "8.14.1-2+deb13u7", security=True)
 PATRONI = Package("pypi", "patroni", "4.1.4")
 # A container that runs; what the engine says of it that matters here.
 RUNNING = {"etcd1": engine.Container("etcd1", image=f"citadelle/etcd:{OLD}", image_id="sha256:old")}
@@ -38,14 +38,14 @@ class Scene:
         self.running = RUNNING
         self.ready = names(OLD)
         self.held = {OLD: [CURL], NEW: [Package("deb", "curl", FIX.available, "amd64", "curl")]}
-        self.newer: set[Newer] | None = set()
+        self.newer: set[Update] | None = set()
         self.events: list[str] = []
 
     def installed_in(self, asked: Iterable[str]) -> dict[str, list[Package]]:
         """Return what images hold, by their tag."""
         return {name: self.held[name.rpartition(":")[2]] for name in asked}
 
-    def ask(self, _judge: str, _held: object) -> set[Newer]:
+    def ask(self, _judge: str, _held: object) -> set[Update]:
         """Answer for Debian, if it can be reached."""
         if self.newer is None:
             raise CitadelleError("Les dépôts Debian n'ont pas répondu")
@@ -64,20 +64,20 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(containers, "inspected", lambda _: found.running)
     monkeypatch.setattr(images, "ready", lambda _: found.ready)
     monkeypatch.setattr(packages, "installed_in", found.installed_in)
-    monkeypatch.setattr(packages, "newer", found.ask)
-    monkeypatch.setattr(freshness, "confirm", lambda *_: found.events.append("à jour"))
+    monkeypatch.setattr(packages, "find_updates", found.ask)
+    monkeypatch.setattr(freshness, "confirm_up_to_date", lambda *_: found.events.append("à jour"))
     monkeypatch.setattr(executor, "prepare", lambda _: None)
-    monkeypatch.setattr(executor, "rolling_only", lambda *_, **_k: found.events.append("sain"))
+    monkeypatch.setattr(executor, "require_rolling", lambda *_, **_k: found.events.append("sain"))
     monkeypatch.setattr(image_build, "renew", lambda *_: found.events.append("images"))
     monkeypatch.setattr(executor, "run", lambda *_, **__: found.events.append("machines"))
     monkeypatch.setattr(update, "remove_old", found.tidy)
-    monkeypatch.setattr(image_build, "take_running", lambda *_: None)
+    monkeypatch.setattr(image_build, "fetch_running", lambda *_: None)
     return found
 
 
 def done(scene: Scene, cluster: Cluster) -> list[str]:
     """Return what an update does."""
-    news = update.look(cluster, Steps())
+    news = update.find_updates(cluster, Steps())
     if news:
         update.run(OperationContext(cluster), news)
     return scene.events
@@ -85,7 +85,7 @@ def done(scene: Scene, cluster: Cluster) -> list[str]:
 
 def test_nothing_newer_changes_nothing(scene: Scene, ready: Cluster) -> None:
     """And that is remembered, for `status` and the audit."""
-    assert not update.look(ready, Steps())
+    assert not update.find_updates(ready, Steps())
     assert done(scene, ready) == ["à jour", "à jour"]
 
 
@@ -93,17 +93,17 @@ def test_correction_reaches_every_machine(scene: Scene, ready: Cluster) -> None:
     """Told first, then built, then carried."""
     scene.newer = {FIX}
 
-    assert update.look(ready, Steps()).changes == {FIX: sorted(images.STAGES)}
+    assert update.find_updates(ready, Steps()).changes == {FIX: sorted(images.STAGES)}
     assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
 
 
 def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
     """No mirror answers: what is told comes from the lists of the images, security unknown."""
     scene.ready, scene.newer = names(NEW, "citadelle-airgap"), None
-    news = update.look(ready, Steps())
+    news = update.find_updates(ready, Steps())
 
     assert news == AvailableUpdates(
-        {Newer("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True
+        {Update("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True
     )
     assert done(scene, ready) == ["sain", "machines", "ménage"]
 
@@ -112,7 +112,7 @@ def test_silence_is_no_good_news(scene: Scene, ready: Cluster) -> None:
     """No mirror, no bundle: nobody can say that the images are up to date."""
     scene.newer = None
     with pytest.raises(CitadelleError, match="pas répondu"):
-        update.look(ready, Steps())
+        update.find_updates(ready, Steps())
     assert scene.events == []
 
 
@@ -133,7 +133,7 @@ def test_changed_sources_are_built(scene: Scene, ready: Cluster) -> None:
 def test_changed_lock_is_told(scene: Scene, ready: Cluster) -> None:
     """Patroni does not come from Debian."""
     scene.ready, scene.held = {}, {OLD: [PATRONI]}
-    (row,) = update.look(ready, Steps()).changes
+    (row,) = update.find_updates(ready, Steps()).changes
 
     assert (row.name, row.installed, row.security) == ("patroni", PATRONI.version, None)
     assert f"\npatroni=={row.available} " in images.LOCK.read_text()
@@ -155,7 +155,7 @@ def test_sick_cluster_is_not_touched(
         raise CitadelleError("Cluster pas sain")
 
     scene.newer = {FIX}
-    monkeypatch.setattr(executor, "rolling_only", refuse)
+    monkeypatch.setattr(executor, "require_rolling", refuse)
     with pytest.raises(CitadelleError, match="pas sain"):
         done(scene, ready)
     assert scene.events == []
@@ -169,9 +169,11 @@ def test_only_unused_images_of_this_cluster_go(
     user = engine.Container("pg1", image="citadelle/pg:vieux")
     own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
-    monkeypatch.setattr(bundled, "before", lambda old: [f"bundle de {one}" for one in old])
+    monkeypatch.setattr(
+        bundled, "earlier_bundle_images", lambda old: [f"bundle de {one}" for one in old]
+    )
     rows = [{"Id": name, "RepoTags": [name], "Created": 0} for name in own]
-    monkeypatch.setattr(engine.api, "listed", lambda *_, **__: rows)
+    monkeypatch.setattr(engine.api, "list_objects", lambda *_, **__: rows)
     monkeypatch.setattr(engine.containers, "everything", lambda _: [user])
     monkeypatch.setattr(engine.cli, "docker", lambda *argv: asked.append(argv))
     removed = update.remove_old(ready)
@@ -191,7 +193,7 @@ def test_image_of_the_keeper_stays(
     monkeypatch.setattr(engine.containers, "everything", lambda _: [keeper])
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: pods)
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
-    monkeypatch.setattr(bundled, "before", lambda _: [])
+    monkeypatch.setattr(bundled, "earlier_bundle_images", lambda _: [])
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
     monkeypatch.setattr(engine.cli, "docker", lambda *_: "")
 

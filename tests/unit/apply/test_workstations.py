@@ -24,7 +24,7 @@ def test_cluster_that_another_operator_changed(
 ) -> None:
     """Before anything of this older .env is delivered."""
     container = engine.Container("pg1-net", status="running")
-    monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
+    monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(etcd_users, "refuses_root", lambda *_: refuses)
     monkeypatch.setattr(applied, "read", lambda _: None)
     monkeypatch.setattr(Patroni, "major", lambda *_: major)
@@ -37,12 +37,12 @@ def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.M
     """Another workstation has made them; those of its earlier versions are not wanted."""
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
     container = engine.Container("pg1-net", image=made)
-    monkeypatch.setattr(containers, "look", lambda *_: ({"pg1-net": container}, {}))
+    monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(images, "known", lambda: {old})
     monkeypatch.setattr(image_build, "owned", lambda *_: [made, old, "citadelle/tools:a"])
     monkeypatch.setattr(shipping, "contents", lambda *_: {})
     taken: list[object] = []
-    monkeypatch.setattr(shipping, "take", lambda names, *_: taken.extend(names))
-    image_build.take_running(ready, Steps())
+    monkeypatch.setattr(shipping, "fetch", lambda names, *_: taken.extend(names))
+    image_build.fetch_running(ready, Steps())
 
     assert taken == [made, "citadelle/tools:a"]

@@ -40,7 +40,7 @@ def failing(
     monkeypatch.setattr(
         bounds, "parameters", lambda _, asked: BOUNDED | (changes if asked == node else {})
     )
-    return {c.identifier for c in bounds.CONTROLS if not c.check(factory.cluster()).ok}
+    return {c.identifier for c in bounds.RESOURCE_CONTROLS if not c.check(factory.cluster()).ok}
 
 
 def test_our_bounds_pass(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,8 +87,8 @@ def test_setting_without_a_bound_is_seen(
 
 def test_chosen_lack_of_a_bound_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is no fault, and the report says whose choice it is."""
-    monkeypatch.setattr(bounds, "parameters", lambda *_: BOUNDED | {bounds.FORGOTTEN: "0"})
-    found = bounds.CONTROLS[2].check(factory.cluster(PG_SETTINGS=f"{bounds.FORGOTTEN}=0"))
+    monkeypatch.setattr(bounds, "parameters", lambda *_: BOUNDED | {bounds.IDLE_XACT: "0"})
+    found = bounds.RESOURCE_CONTROLS[2].check(factory.cluster(PG_SETTINGS=f"{bounds.IDLE_XACT}=0"))
 
     assert found.ok
     assert "Choix de PG_SETTINGS" in found.seen

@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.audit.controls import confinement, containers, fleet
 from citadelle.audit.controls.confinement import Rule
-from citadelle.audit.controls.rights import Expected, expected
+from citadelle.audit.controls.rights import Expected, expected_containers
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.engine import security
@@ -22,7 +22,7 @@ from tests.laboratory import CONTAINERS
 from tests.unit import factory
 
 TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")
-ROWS = {row.name: row for row in expected(TOPOLOGY)}
+ROWS = {row.name: row for row in expected_containers(TOPOLOGY)}
 RULES: tuple[Rule, ...] = (
     confinement.account,
     confinement.added_capabilities,
@@ -36,7 +36,7 @@ RULES: tuple[Rule, ...] = (
     confinement.mounts,
     confinement.networks,
     confinement.ports,
-    confinement.lasting,
+    confinement.restart_and_health,
     confinement.logging,
     confinement.image,
 )
@@ -239,7 +239,7 @@ def test_variable_s_value_is_not_shown() -> None:
     found = sound(ROWS["pg1"])
     found["Config"] |= {"Env": ["JETON=valeur-secrete"], "Labels": None}
 
-    assert "valeur-secrete" not in "".join(confinement.described(security.parse(found)))
+    assert "valeur-secrete" not in "".join(confinement.unexpected_metadata(security.parse(found)))
 
 
 def test_network_modes_name_containers() -> None:
@@ -247,7 +247,7 @@ def test_network_modes_name_containers() -> None:
     holder, joined = sound(ROWS["pg1-net"]), sound(ROWS["pg1"])
     joined["HostConfig"]["NetworkMode"] = f"container:{holder['Id']}"
 
-    found = fleet.named(TOPOLOGY, [security.parse(holder), security.parse(joined)])
+    found = fleet.by_name(TOPOLOGY, [security.parse(holder), security.parse(joined)])
 
     assert found["pg1"].network_mode == "container:pg1-net"
 

@@ -86,7 +86,7 @@ def quorum(monkeypatch: pytest.MonkeyPatch) -> Quorum:
     monkeypatch.setattr(dcs, "Etcd", lambda *_: Client(found))
     monkeypatch.setattr(https, "context", lambda *_: None)
     monkeypatch.setattr(https, "request", found.request)
-    monkeypatch.setattr(versions, "said", lambda *_: found.versions)
+    monkeypatch.setattr(versions, "reported", lambda *_: found.versions)
     return found
 
 

@@ -21,7 +21,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology.credentials import (
     CREDENTIALS,
-    NOBODY,
+    NO_USER,
     PASSWORD_LISTENERS,
     PATRONI_USER,
     held_by,
@@ -35,7 +35,7 @@ every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda reader: rea
 CANARIES = secret_scan.of_settings(CLUSTER.settings)
 PG1 = next(reader for reader in READERS if reader.name == "pg1")
 FILE = File("patroni.yml", 0o400, 902, 902, directory=False, regular=True)
-OWNERS = files.owners(CLUSTER)
+OWNERS = files.key_owners(CLUSTER)
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +61,7 @@ def listed(reader: Container, cluster: Cluster) -> set[str]:
 @every_reader
 def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: Container) -> None:
     """No rule cries wolf: modes, owners, list."""
-    assert list(files.misplaced(reader, found[reader.name], listed(reader, ready))) == []
+    assert list(files.metadata_faults(reader, found[reader.name], listed(reader, ready))) == []
 
 
 @pytest.mark.parametrize(
@@ -80,20 +80,20 @@ def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: 
 def test_file_out_of_order_is_reported(change: dict[str, object], words: str) -> None:
     """A key that another account reads is a stolen key."""
     changed = replace(FILE, **change)  # type: ignore[arg-type]  # the row's own types
-    assert any(words in f for f in files.misplaced(PG1, [changed], {"patroni.yml"}))
+    assert any(words in f for f in files.metadata_faults(PG1, [changed], {"patroni.yml"}))
 
 
 @every_reader
 def test_secrets_are_delivered_to_their_holders(found: Delivered, reader: Container) -> None:
     """The table says of each role exactly what its rendered files hold."""
-    assert list(files.misheld(reader, found[reader.name], CANARIES)) == []
+    assert list(files.secret_faults(reader, found[reader.name], CANARIES)) == []
 
 
 def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
     """PostgreSQL needs no application's password: it has its verifier."""
     value = CLUSTER.settings.app_password.reveal()
     extra = replace(FILE, path="oubli", content=value.encode())
-    faults = list(files.misheld(PG1, [*found["pg1"], extra], CANARIES))
+    faults = list(files.secret_faults(PG1, [*found["pg1"], extra], CANARIES))
     assert faults == ["APP_PASSWORD en clair dans pg1:oubli"]
 
 
@@ -103,7 +103,7 @@ def test_delivered_contents_are_the_repository_s(
 ) -> None:
     """No rule cries wolf: rendered files, certificates, keys."""
     expected = delivery.files(ready, reader)
-    assert list(files.altered(reader, found[reader.name], expected)) == []
+    assert list(files.content_faults(reader, found[reader.name], expected)) == []
 
 
 def contents(
@@ -170,20 +170,20 @@ def test_container_made_for_other_files_is_seen(
 def test_absent_secret_is_reported(found: Delivered) -> None:
     """The table would promise what is not so."""
     kept = [file for file in found["pg1"] if file.path != "patroni.yml"]
-    faults = list(files.misheld(PG1, kept, CANARIES))
+    faults = list(files.secret_faults(PG1, kept, CANARIES))
     assert "POSTGRES_PASSWORD absent des fichiers de pg1, qui devraient l'avoir" in faults
 
 
 def test_keys_are_with_their_owners(found: Delivered, ready: Cluster) -> None:
     """No rule cries wolf."""
-    assert list(files.strange_keys(found, files.keys_of(ready.home), OWNERS)) == []
+    assert list(files.key_faults(found, files.keys_of(ready.home), OWNERS)) == []
 
 
 def with_key(found: Delivered, home: Home, pem: bytes) -> list[str]:
     """Return what is said when one more key lies in haproxy1's volume."""
     extra = replace(FILE, path="tls/oubli.key", content=b"\n" + pem)
     volumes = {**found, "haproxy1": (*found["haproxy1"], extra)}
-    return list(files.strange_keys(volumes, files.keys_of(home), OWNERS))
+    return list(files.key_faults(volumes, files.keys_of(home), OWNERS))
 
 
 @pytest.mark.parametrize("key", ["server/ca", "tunnel/pg1", "rest/operator"])
@@ -210,7 +210,7 @@ def test_broken_key_is_reported(found: Delivered, ready: Cluster) -> None:
 def test_missing_key_is_reported(found: Delivered, ready: Cluster) -> None:
     """A volume without its keys was not read, or not delivered."""
     volumes = {**found, "etcd1": ()}
-    faults = list(files.strange_keys(volumes, files.keys_of(ready.home), OWNERS))
+    faults = list(files.key_faults(volumes, files.keys_of(ready.home), OWNERS))
     assert faults == [
         "clé dcs-client/etcd1 absente de etcd1",
         "clé dcs-peer/etcd1 absente de etcd1",
@@ -252,7 +252,7 @@ def test_every_secret_has_its_row() -> None:
 def test_users_are_variables_or_imposed_names() -> None:
     """One source for user names."""
     users = {name for name, field in FIELDS.items() if field.metadata["kind"] == "user"}
-    assert {c.user for c in CREDENTIALS} == {*users, "root", PATRONI_USER, NOBODY}
+    assert {c.user for c in CREDENTIALS} == {*users, "root", PATRONI_USER, NO_USER}
 
 
 def test_doors_are_known_and_all_used() -> None:

@@ -50,7 +50,7 @@ def faults(
     rows = [_row(f"{n}|{'' if n > 1 else error}|{line}") for n, line in enumerate(lines, 1)]
 
     def sql(_cluster: Cluster, node: str, query: str) -> tuple[str, ...]:
-        if query == hba.UNREAD:
+        if query == hba.NOT_RELOADED:
             return ("pg_hba.conf changé",) if node == unread else ("",)
         return tuple(rows)
 

@@ -6,18 +6,25 @@ import pytest
 
 from citadelle.audit.controls import inside
 from citadelle.audit.controls.inside import KernelRule
-from citadelle.audit.controls.rights import CAPABILITIES, DATA, NOBODY, RIGHTS, Expected, expected
+from citadelle.audit.controls.rights import (
+    CAPABILITIES,
+    DATA,
+    NOBODY,
+    PRIVILEGES,
+    Expected,
+    expected_containers,
+)
 from citadelle.model.topology.roles import UID, Role
 from tests.laboratory import HOLDERS
 from tests.unit import factory
 
-ROWS = {row.name: row for row in expected(factory.topology())}
+ROWS = {row.name: row for row in expected_containers(factory.topology())}
 KERNEL_RULES: tuple[KernelRule, ...] = (
-    inside.accounts,
-    inside.capabilities,
+    inside.process_accounts,
+    inside.process_capabilities,
     inside.no_new_privileges,
-    inside.system_calls,
-    inside.writable_places,
+    inside.seccomp,
+    inside.writable_mounts,
 )
 every_container = pytest.mark.parametrize("name", ROWS)
 ZERO = "0000000000000000"
@@ -54,7 +61,7 @@ def healthy(row: Expected) -> str:
 
 def heard(row: Expected, text: str) -> list[str]:
     """Return what all rules on the inside say."""
-    found = inside.parse(text)
+    found = inside.parse_proc(text)
     return [fault for rule in KERNEL_RULES for fault in rule(row, found)]
 
 
@@ -93,7 +100,7 @@ def test_altered_inside_is_reported(before: str, after: str, words: str) -> None
 def test_gateway_s_worker_may_not_keep_the_master_s_powers() -> None:
     """The process that serves has NET_RAW alone: nothing that changes accounts."""
     gateway = ROWS["pg1-gw"]
-    worker, master = UID[Role.GATEWAY], mask(RIGHTS[Role.GATEWAY].added)
+    worker, master = UID[Role.GATEWAY], mask(PRIVILEGES[Role.GATEWAY].added)
     extra = status(7, 1, worker, caps=master, bounding=master)
 
     assert any(f"uid {worker}" in fault for fault in heard(gateway, extra + healthy(gateway)))

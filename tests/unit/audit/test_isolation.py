@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from citadelle.audit.controls import isolation
-from citadelle.audit.controls.rights import expected
+from citadelle.audit.controls.rights import expected_containers
 from citadelle.clients.engine.networks import Network, parse
 from citadelle.model.topology.networks import NETWORKS
 from tests.unit import factory
 
 TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")
-ROWS = {row.name: row for row in expected(TOPOLOGY)}
+ROWS = {row.name: row for row in expected_containers(TOPOLOGY)}
 
 
 def network(name: str, **changes: object) -> Network:
@@ -58,7 +58,7 @@ def test_open_network_is_reported(name: str, key: str, value: object, words: str
 
 def test_stranger_on_a_network_is_reported() -> None:
     """It would hear and speak there."""
-    assert list(isolation.strangers("pg", network("pg"), ["citadelle-pg2-net"])) == [
+    assert list(isolation.unknown_members("pg", network("pg"), ["citadelle-pg2-net"])) == [
         "pg : citadelle-pg1-net y est attaché"
     ]
 
@@ -98,4 +98,4 @@ def test_this_machine_is_not_outside(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(isolation, "_resolvers", lambda: ["127.0.0.1"])
     monkeypatch.setattr(isolation, "_answers", lambda *_: True)
 
-    assert isolation.outside() is None
+    assert isolation.outside_target() is None

@@ -16,9 +16,9 @@ COMMON = {
     **parameters.FILES,
     **parameters.COMMANDS,
     **parameters.CONNECTIONS,
-    **parameters.LINES,
+    **parameters.LOG_FORMAT,
     **parameters.QUIET,
-    **parameters.TEXTS,
+    **parameters.STATEMENT_LOGGING,
     **parameters.DURABILITY,
     "log_replication_commands": "on",
     "pg_stat_statements.track_utility": "off",
@@ -54,7 +54,7 @@ def failing(
         found = COMMON | listening | (changes if asked == node else {})
         if "pg_file_settings" in query:
             return (alter_system,) if alter_system and asked == node else ()
-        if query == parameters.REMEMBERED:
+        if query == parameters.SENSITIVE_STATEMENTS:
             return (remembered,) if remembered and asked == node else ()
         return tuple(f"{k}={v}" for k, v in found.items())
 
@@ -210,7 +210,7 @@ def test_our_rights_pass(monkeypatch: pytest.MonkeyPatch) -> None:
         (roles.DEFINERS, "app", [roles.LOOKUP], "PG-37"),
         (roles.OVERRIDES, "", [], "PG-38"),
         (roles.OVERRIDES, "", [*RIGHTS[roles.OVERRIDES, ""], "tous (app) : role=app"], "PG-38"),
-        (roles.SUPERUSER_S, "app", ["schéma citadelle"], "PG-39"),
+        (roles.SUPERUSER_OBJECTS, "app", ["schéma citadelle"], "PG-39"),
     ],
 )
 def test_right_too_many_is_seen(

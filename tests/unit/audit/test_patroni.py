@@ -51,7 +51,7 @@ def readings(monkeypatch: pytest.MonkeyPatch) -> Readings:
     monkeypatch.setattr(https, "request", found.request)
     monkeypatch.setattr(engine, "execute", found.execute)
     monkeypatch.setattr(dcs, "value", lambda _, name: {"config": found.shared}[name])
-    monkeypatch.setattr(versions, "said", lambda *_: found.versions)
+    monkeypatch.setattr(versions, "reported", lambda *_: found.versions)
     return found
 
 

@@ -24,13 +24,13 @@ VARIABLES |= {"LDAP_BASE_DN": "dc=a", "LDAP_BIND_DN": "cn=a", "LDAP_BIND_PASSWOR
 def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
     """Somebody else, no TLS, a password in the line, no verification."""
     cluster = factory.cluster(**VARIABLES, databases="roles: {marie: {ldap: oui}}")
-    words = tuple(map("=".join, (directory.options(cluster.settings) | options).items()))
-    rule = hba.Rule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
+    words = tuple(map("=".join, (directory.hba_options(cluster.settings) | options).items()))
+    rule = hba.HbaRule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
     settings = render.ldap_configuration(cluster.topology).replace("demand", demand)
     monkeypatch.setattr(hba, "rules", lambda *_: (rule,))
     monkeypatch.setattr(people, "inside", lambda *_: settings)
 
-    found = people.DIRECTORY.check(cluster)
+    found = people.LDAP_CONTROL.check(cluster)
 
     assert found.ok is ok
     assert "très-secret" not in found.seen

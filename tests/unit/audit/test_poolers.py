@@ -18,9 +18,9 @@ S = TOPOLOGY.settings
 CONFIGURATION = {
     **poolers.CLIENTS,
     **poolers.SERVERS,
-    **poolers.TRACES,
+    **poolers.LOGGING,
     **poolers.LOOKUP,
-    **poolers.FORGETS,
+    **poolers.RESET_QUERY,
     "auth_type": "hba",
     "auth_hba_file": "/etc/citadelle/pgbouncer_hba.conf",
     "auth_file": "/etc/citadelle/userlist.txt",
@@ -74,7 +74,7 @@ def weaken(
     monkeypatch.setattr(poolers, "inside", lambda *_: DATABASES)
     monkeypatch.setattr(poolers, "resets", lambda *_: "on")
     monkeypatch.setattr(limits, "refused", refused)
-    monkeypatch.setattr(versions, "said", lambda *_: dict.fromkeys(PGBOUNCER, VERSION))
+    monkeypatch.setattr(versions, "reported", lambda *_: dict.fromkeys(PGBOUNCER, VERSION))
 
 
 def failing(cluster: Cluster) -> set[str]:
@@ -203,7 +203,7 @@ def test_version_without_the_corrections_is_seen(
 ) -> None:
     """An index of last year, rightly signed in its time, would bring it back."""
     said = {PGBOUNCER[0]: VERSION, PGBOUNCER[1]: f"pgbouncer {version}"}
-    monkeypatch.setattr(versions, "said", lambda *_: said)
+    monkeypatch.setattr(versions, "reported", lambda *_: said)
 
     assert failing(cluster) == ({"PB-08"} if old else set())
 
@@ -212,7 +212,7 @@ def names_verdict(cluster: Cluster) -> run.Verdict:
     """Return what the report says of LI-12, its deviation known."""
     (control,) = [c for c in limits.CONTROLS if c.identifier == "LI-12"]
     accepted = deviations.load()
-    return run.judge("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
+    return run.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
 
 
 def test_two_refusals_that_differ_are_the_known_limit(cluster: Cluster) -> None:

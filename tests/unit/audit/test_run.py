@@ -34,7 +34,7 @@ def _finding(ok: bool, seen: str = "vu", command: str = "commande") -> Control:
 
 
 def _judge(control: Control, *accepted: Deviation) -> Verdict:
-    return run.judge("Essais", control, CLUSTER, {d.identifier: d for d in accepted}, TODAY)
+    return run.run_control("Essais", control, CLUSTER, {d.identifier: d for d in accepted}, TODAY)
 
 
 def _raising(error: Exception) -> Control:
@@ -128,7 +128,7 @@ def test_report_keeps_the_order_of_the_areas(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(run, "AREAS", areas)
     monkeypatch.setattr(containers, "health", lambda *_: dict.fromkeys(NAMES, "healthy"))
     monkeypatch.setattr(deviations, "load", dict)
-    monkeypatch.setattr(versions, "all_said", lambda _: {})
+    monkeypatch.setattr(versions, "all_reported", lambda _: {})
     found = run.run(CLUSTER)
     assert [v.area for v in found.verdicts] == [name for name, rows in areas for _ in rows]
 

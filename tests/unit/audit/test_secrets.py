@@ -100,7 +100,7 @@ def test_secret_in_a_report_turns_red(
 
 def test_own_keys_and_env_are_not_reports(ready: Cluster, cluster: Cluster) -> None:
     """They hold the secrets by right, mode 0600."""
-    names = {path.name for path in secrets.written(cluster, ready.home.path)}
+    names = {path.name for path in secrets.generated_files(cluster, ready.home.path)}
     assert {name for name in names if name == ".env" or name.endswith(".key")} == set()
 
 

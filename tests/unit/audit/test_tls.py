@@ -14,13 +14,13 @@ import pytest
 
 from citadelle.audit import reads
 from citadelle.audit.controls import probes, tls
-from citadelle.audit.controls.probes import Entrance
+from citadelle.audit.controls.probes import TlsEndpoint
 from citadelle.audit.reads import fresh
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import client_tls
-from citadelle.model.network.listeners import LISTENERS, Place
+from citadelle.model.network.listeners import LISTENERS, ListenAddress
 from tests.laboratory import CONTAINERS, ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes.tls import named
 from tests.unit import factory
@@ -83,10 +83,10 @@ def _listening(answer: Answer) -> Iterator[int]:
     thread.join(probes.ANSWER_SECONDS)
 
 
-def only(monkeypatch: pytest.MonkeyPatch, port: int) -> Entrance:
+def only(monkeypatch: pytest.MonkeyPatch, port: int) -> TlsEndpoint:
     """Make a port of this machine the cluster's only door: that of etcd's clients."""
-    entrance = Entrance(CLIENTS, Place("etcd1", "127.0.0.1", port))
-    monkeypatch.setattr(probes, "entrances", lambda _: (entrance,))
+    entrance = TlsEndpoint(CLIENTS, ListenAddress("etcd1", "127.0.0.1", port))
+    monkeypatch.setattr(probes, "endpoints", lambda _: (entrance,))
     return entrance
 
 
@@ -147,7 +147,7 @@ def ports(
     def listeners(_cluster: Cluster, name: str) -> Inventory:
         return change(expected[name]) if name == node else expected[name]
 
-    monkeypatch.setattr(probes, "listeners", listeners)
+    monkeypatch.setattr(probes, "listening_ports", listeners)
     (control,) = [c for c in tls.CONTROLS if c.identifier == "TL-07"]
     finding = control.check(cluster)
     return [] if finding.ok else finding.seen.splitlines()
@@ -177,9 +177,12 @@ def test_empty_table_is_no_success(monkeypatch: pytest.MonkeyPatch, node: str) -
 
 def test_every_published_port_and_inner_address_is_knocked_on() -> None:
     """But for the doors that only know certain addresses: the operator's machine has none."""
-    found = {(e.place.host, e.place.port) for e in probes.entrances(CLUSTER.topology)}
+    found = {(e.place.host, e.place.port) for e in probes.endpoints(CLUSTER.topology)}
     known = {
-        (p.host, p.port) for d in LISTENERS if not d.sources for p in d.places(CLUSTER.topology)
+        (p.host, p.port)
+        for d in LISTENERS
+        if not d.sources
+        for p in d.listen_addresses(CLUSTER.topology)
     }
 
     assert {(e.host, e.port) for e in CLUSTER.topology.endpoints} < known == found
@@ -187,7 +190,9 @@ def test_every_published_port_and_inner_address_is_knocked_on() -> None:
 
 def test_certificate_that_a_door_serves_is_shown() -> None:
     """The operator's wherever it is one; where none is asked for, none."""
-    found = {shown for listener in LISTENERS if (shown := probes.own(CLUSTER.topology, listener))}
+    found = {
+        shown for listener in LISTENERS if (shown := probes.client_cert(CLUSTER.topology, listener))
+    }
     operator = {(plane, "operator") for plane in ("dcs-client", "rest")}
     backups = {("backup", f"archive.{PG[0]}"), ("backup", "jobs.backup1")}
 
@@ -221,7 +226,7 @@ def test_expected_ports_are_those_of_the_doors_and_the_loopback(
 )
 def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
     """As /proc/net/tcp and tcp6 write them."""
-    assert probes.place(row) == place
+    assert probes.parse_address(row) == place
 
 
 @pytest.mark.parametrize(("lost", "pods"), [("no such rule", []), ("tcp dport 8008 ", list(PG))])
@@ -246,8 +251,8 @@ def test_door_without_a_bound_is_seen(
 @pytest.mark.parametrize(
     ("suites", "fault"),
     [
-        (client_tls.CIPHERS, ""),
-        (f"{client_tls.CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
+        (client_tls.TLS12_CIPHERS, ""),
+        (f"{client_tls.TLS12_CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
         ("ECDHE-RSA-AES128-GCM-SHA256", "TLS 1.2 refusé"),
     ],
 )
@@ -258,8 +263,10 @@ def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
     context.set_ciphers(suites)
     cluster = factory.cluster(ready.home, CLIENT_TLS_MIN="1.2")
     with _listening(_speaking(context)) as port:
-        entrance = Entrance(replace(CLIENTS, service="rw"), Place("etcd1", "127.0.0.1", port))
-        monkeypatch.setattr(probes, "entrances", lambda _: (entrance,))
+        entrance = TlsEndpoint(
+            replace(CLIENTS, service="rw"), ListenAddress("etcd1", "127.0.0.1", port)
+        )
+        monkeypatch.setattr(probes, "endpoints", lambda _: (entrance,))
         found = {c.identifier: c.check for c in tls.CONTROLS}
         older, chosen = found["TL-02"](cluster), found["TL-10"](cluster)
 

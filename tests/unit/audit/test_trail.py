@@ -24,7 +24,7 @@ def failing(
     def sql(_cluster: Cluster, node: str, query: str, _database: str = "") -> tuple[str, ...]:
         if query == trail.CLASSES:
             return (classes if node == PG[-1] else "ddl,role,function",)
-        return trigger if query == trail.KEPT else missing
+        return trigger if query == trail.TRIGGER_ENABLED else missing
 
     monkeypatch.setattr(trail, "sql", sql)
     monkeypatch.setattr(trail, "leader", lambda _: "pg1")

@@ -126,4 +126,4 @@ def test_moment_whose_wal_still_waits(
 
     with pytest.raises(CitadelleError, match="n'a pas tout") if refused else nullcontext():
         # A segment is left a minute after the first write into it.
-        target.archive_all(ready, moment)
+        target.archive_pending_wal(ready, moment)

@@ -34,7 +34,7 @@ def test_old_or_failed_drill_is_a_warning(
     """A month is left after the first backup, and after each drill."""
     drill = None if last is None else Drill(NOW - timedelta(days=last), problems)
 
-    found = list(drilled.warnings(saved(made, drill)))
+    found = list(drilled.drill_warnings(saved(made, drill)))
 
     assert len(found) == (expected is not None)
     assert (expected or "") in "".join(found)

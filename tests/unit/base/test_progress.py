@@ -53,7 +53,7 @@ def test_condition_is_looked_at_once_at_least() -> None:
 @pytest.mark.parametrize("hiccup", [60.0, 0.0])
 def test_one_question_without_an_answer(monkeypatch: pytest.MonkeyPatch, hiccup: float) -> None:
     """It is asked again for a while; then its own error says more than the deadline would."""
-    monkeypatch.setattr(progress, "HICCUP_SECONDS", hiccup)
+    monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", hiccup)
     seen = states("démarre", None)
     asked: list[str] = []
 

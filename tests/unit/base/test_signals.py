@@ -11,7 +11,7 @@ from citadelle.base import signals
 
 
 @pytest.mark.usefixtures("heard")
-@pytest.mark.parametrize("number", signals.ENDINGS, ids=lambda number: number.name)
+@pytest.mark.parametrize("number", signals.TERMINATION_SIGNALS, ids=lambda number: number.name)
 def test_a_polite_kill_restores_too(number: signal.Signals) -> None:
     """SIGTERM and SIGHUP, whose defaults end Python without a `finally`."""
     with pytest.raises(KeyboardInterrupt), signals.terminated_as_interrupted():

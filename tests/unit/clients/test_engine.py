@@ -83,7 +83,7 @@ def test_inspect_keeps_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is listed can be acted on."""
-    monkeypatch.setattr(engine.api, "listed", lambda *_: [{"Name": "c_data"}])
+    monkeypatch.setattr(engine.api, "list_objects", lambda *_: [{"Name": "c_data"}])
     found = engine.names("volume", [SRV1, SRV2], cluster="c")
 
     assert {word.machine for word in found if isinstance(word, LocatedName)} == {SRV1, SRV2}

@@ -24,7 +24,7 @@ def test_engine_of_a_machine():
 @pytest.mark.parametrize("for_podman", [False, True])
 def test_each_pod_has_its_selinux_level(for_podman):
     """Its containers share Unix sockets, and keep their other options."""
-    services = compose.adapted(composed(), for_podman=for_podman, selinux=True)["services"]
+    services = compose.adapt_model(composed(), for_podman=for_podman, selinux=True)["services"]
     levels = {}
     for name, one in services.items():
         mode, _, holder = one.get("network_mode", "").partition(":")
@@ -41,7 +41,7 @@ def test_plain_docker_has_the_model_as_it_is():
     """Only YAML's anchors are left out."""
     model = {key: value for key, value in composed().items() if not key.startswith("x-")}
 
-    assert compose.adapted(composed(), for_podman=False, selinux=False) == model
+    assert compose.adapt_model(composed(), for_podman=False, selinux=False) == model
 
 
 @pytest.mark.parametrize(

@@ -8,11 +8,11 @@ from citadelle.clients import haproxy
 from citadelle.clients.haproxy import (
     Refusals,
     Routes,
-    only_reader,
+    only_replica,
     reads_from,
     refused,
+    routing_problem,
     serving,
-    unsettled,
     writes_elsewhere,
 )
 from tests.laboratory import HAPROXY
@@ -86,8 +86,8 @@ def test_one_load_balancer_of_another_opinion() -> None:
     assert str(writes_elsewhere(mixed, "pg2")).startswith(HAPROXY[1])
 
 
-@pytest.mark.parametrize("judge", [writes_elsewhere, reads_from, only_reader, unsettled])
-def test_silent_load_balancer_is_not_right(judge: haproxy.Judge) -> None:
+@pytest.mark.parametrize("judge", [writes_elsewhere, reads_from, only_replica, routing_problem])
+def test_silent_load_balancer_is_not_right(judge: haproxy.RouteCheck) -> None:
     """Nothing is known of it."""
     silent = routes("1", "23") | {HAPROXY[1]: {}}
 
@@ -97,7 +97,7 @@ def test_silent_load_balancer_is_not_right(judge: haproxy.Judge) -> None:
 @pytest.mark.parametrize(("ro", "alone"), [("23", False), ("3", False), ("2", True), ("", True)])
 def test_only_reader(ro: str, *, alone: bool) -> None:
     """Readers of a replica that leaves need another one."""
-    assert (only_reader(routes("1", ro), "pg2") is not None) is alone
+    assert (only_replica(routes("1", ro), "pg2") is not None) is alone
 
 
 def test_primary_among_the_readers() -> None:
@@ -108,4 +108,4 @@ def test_primary_among_the_readers() -> None:
 @pytest.mark.parametrize(("rw", "ro", "right"), [("1", "23", True), ("123", "123", False)])
 def test_load_balancer_that_starts_is_not_settled(rw: str, ro: str, right: bool) -> None:
     """Until its first checks it counts every server in: writes would go to a replica."""
-    assert (unsettled(routes(rw, ro), "pg1") is None) == right
+    assert (routing_problem(routes(rw, ro), "pg1") is None) == right

@@ -23,7 +23,7 @@ def test_not_his_turn(monkeypatch: pytest.MonkeyPatch, answer: str, reason: str)
     """Nor does what another account wrote drive the terminal."""
     monkeypatch.setattr(operator_lock, "HOLD", answer)
 
-    with pytest.raises(CitadelleError) as refused, operator_lock.taken([Machine("srv1")], "up"):
+    with pytest.raises(CitadelleError) as refused, operator_lock.acquire([Machine("srv1")], "up"):
         pytest.fail("let in")
     assert reason in str(refused.value)
 
@@ -34,8 +34,8 @@ def test_his_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(operator_lock, "HOLD", hold)
     here = [Machine("srv1")]
     with (
-        operator_lock.taken(here, "up"),
+        operator_lock.acquire(here, "up"),
         pytest.raises(CitadelleError, match="« invoke up »"),
-        operator_lock.taken(here, "roll"),
+        operator_lock.acquire(here, "roll"),
     ):
         pytest.fail("two at once")

@@ -12,7 +12,7 @@ from psycopg.pq import ExecStatus
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import Database, Order
+from citadelle.clients.pgbouncer import AdminCommand, Database
 from tests.unit.factory import CLUSTER
 
 DONE, REFUSED = b"1", b"0"
@@ -78,8 +78,10 @@ def wires() -> Iterator[list[Any]]:
 def give(wires: list[Any]) -> list[str]:
     """Give both an order; return the poolers that did not do it, with the reason."""
     names = [Database(f"pgbouncer{n}", "app", False, False) for n in (1, 2)]
-    orders = [Order(d, "PAUSE app", wire) for d, wire in zip(names, wires, strict=True)]
-    return [f"{o.database.pooler} {o.error}" for o in pgbouncer.give(orders, LIMIT_SECONDS)]
+    orders = [AdminCommand(d, "PAUSE app", wire) for d, wire in zip(names, wires, strict=True)]
+    return [
+        f"{o.database.pooler} {o.error}" for o in pgbouncer.send_commands(orders, LIMIT_SECONDS)
+    ]
 
 
 def test_all_done(wires: list[Any]) -> None:
@@ -109,9 +111,9 @@ def test_pooler_that_waits_is_made_to_look_again(wires: list[Any]) -> None:
             raise psycopg.OperationalError("gone")
 
     wires[1].there.send(DONE)
-    [order] = [Order(Database("pgbouncer1", "app", False, False), "PAUSE app", wires[0])]
+    [order] = [AdminCommand(Database("pgbouncer1", "app", False, False), "PAUSE app", wires[0])]
 
-    assert pgbouncer.give([order], LIMIT_SECONDS, [Idle()]) == []  # type: ignore[list-item]
+    assert pgbouncer.send_commands([order], LIMIT_SECONDS, [Idle()]) == []  # type: ignore[list-item]
     assert asked == [b"SHOW VERSION"]
 
 

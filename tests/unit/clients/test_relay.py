@@ -25,8 +25,10 @@ class Echo(socketserver.StreamRequestHandler):
 @pytest.fixture
 def machine(request, monkeypatch):
     """One whose shell says something first."""
-    monkeypatch.setattr(ssh, "line", lambda _, command: ["sh", "-c", f"printf motd\n{command}"])
-    monkeypatch.delattr(ssh, "forwarded")
+    monkeypatch.setattr(
+        ssh, "command_line", lambda _, command: ["sh", "-c", f"printf motd\n{command}"]
+    )
+    monkeypatch.delattr(ssh, "forward_socket")
     return Machine(request.node.name, ssh="serveur")
 
 

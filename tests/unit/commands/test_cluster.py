@@ -26,7 +26,7 @@ def test_end_of_the_session_is_an_interruption(number: signal.Signals) -> None:
     undone = []
 
     def command() -> None:
-        with shared.operator():
+        with shared.handle_errors():
             try:
                 os.kill(os.getpid(), number)
             finally:
@@ -40,7 +40,7 @@ def test_end_of_the_session_is_an_interruption(number: signal.Signals) -> None:
 
 def test_no_terminal_to_confirm() -> None:
     """`destroy` from a script without --yes."""
-    with pytest.raises(Exit) as ended, shared.operator():
+    with pytest.raises(Exit) as ended, shared.handle_errors():
         raise EOFError
 
     assert ended.value.code == 2
@@ -49,7 +49,7 @@ def test_no_terminal_to_confirm() -> None:
 
 def test_full_disk_is_no_traceback() -> None:
     """The system's words, and where it happened."""
-    with pytest.raises(Exit) as ended, shared.operator():
+    with pytest.raises(Exit) as ended, shared.handle_errors():
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), "reports/audit.html")
 
     assert ended.value.code == 2
@@ -78,9 +78,9 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_arguments_are_parted_as_by_a_shell() -> None:
     """A quoted one stays whole."""
-    assert terminals.words('get "une clé" --prefix') == ["get", "une clé", "--prefix"]
+    assert terminals.split_arguments('get "une clé" --prefix') == ["get", "une clé", "--prefix"]
     with pytest.raises(CitadelleError, match="guillemet"):
-        terminals.words('get "une clé')
+        terminals.split_arguments('get "une clé')
 
 
 @pytest.fixture

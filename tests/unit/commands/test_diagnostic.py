@@ -84,7 +84,7 @@ def test_silent_machine_gives_an_incomplete_report(
 ) -> None:
     """For the operator alone, even over one that others could read."""
     report.touch(0o644)
-    monkeypatch.setattr(containers, "silent", lambda *_: ["pg3"])
+    monkeypatch.setattr(containers, "unreachable", lambda *_: ["pg3"])
     with pytest.raises(Exit, match="incomplet : pg3") as ended:
         diagnostic.pgbadger_(Context())
 

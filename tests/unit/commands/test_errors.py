@@ -11,7 +11,7 @@ import pytest
 import tasks
 from citadelle import pki
 from citadelle.base.progress import console
-from citadelle.commands.__main__ import Operator
+from citadelle.commands.__main__ import InvokeProgram
 from citadelle.model.cluster import Cluster
 from tests.unit.env_files import write_env
 
@@ -35,7 +35,7 @@ def invoke(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) 
     def run(home: Path, *argv: str) -> Ended:
         monkeypatch.setenv("PATH", str(home / "vide"))
         monkeypatch.setenv("CITADELLE_HOME", str(home))
-        program = Operator(namespace=tasks.namespace)
+        program = InvokeProgram(namespace=tasks.namespace)
         code = 0
         try:
             program.run(["invoke", *argv])

@@ -24,7 +24,7 @@ def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> 
 def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before any copy is made, with those that there are."""
     monkeypatch.setattr(restore, "current_cluster", factory.cluster)
-    monkeypatch.setattr(side_copy, "bring", lambda *_: pytest.fail("restored"))
+    monkeypatch.setattr(side_copy, "restore", lambda *_: pytest.fail("restored"))
 
     with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)\.\s.*« invoke up »"):
         restore.restore(Context(), "hier", base="dpi")
@@ -45,4 +45,4 @@ def test_only_a_kept_state_takes_a_name_back() -> None:
     assert swap.is_kept(suffixed(long, "_avant_20261217_104100"), long)
     assert not swap.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")
     with pytest.raises(CitadelleError, match="n'est pas l'état gardé"):
-        one_database.back(factory.cluster(), "dpi_avant_20261217_104100", pytest.fail)
+        one_database.revert(factory.cluster(), "dpi_avant_20261217_104100", pytest.fail)

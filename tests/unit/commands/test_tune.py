@@ -18,7 +18,7 @@ def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home
     """Return the current home, on a large machine."""
     home = Home(place)
     env.create(home, {"PG_SETTINGS": chosen})
-    env.place(home)
+    env.create_inventory(home)
     monkeypatch.setattr(shared, "home", lambda: home)
     monkeypatch.setattr(tune, "_size", lambda _: sizing.Size(2**17, 48, 2**21))
     return home

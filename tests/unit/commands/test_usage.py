@@ -11,14 +11,14 @@ from citadelle.base import program
 from citadelle.base.progress import console, table
 from citadelle.base.workspace import ROOT
 from citadelle.commands import usage
-from citadelle.commands.__main__ import Citadelle
+from citadelle.commands.__main__ import CitadelleProgram
 from tasks import namespace
 
 
 @pytest.fixture(autouse=True)
 def _invoke_again():
     yield
-    program.call(program.INVOKE, ())
+    program.set_name(program.INVOKE, ())
 
 
 @pytest.fixture
@@ -27,15 +27,15 @@ def citadelle(capsys):
 
     def run(*argv):
         with pytest.raises(SystemExit) as ended:
-            Citadelle(namespace=namespace).run(["citadelle", *argv])
+            CitadelleProgram(namespace=namespace).run(["citadelle", *argv])
         return ended.value.code, "".join(capsys.readouterr())
 
     return run
 
 
 def test_every_task_has_one_job():
-    """A new task of the root, or a new group, takes its place in `usage.JOBS`."""
-    jobs = usage.by_job(namespace)
+    """A new task of the root, or a new group, takes its place in `usage.TOPICS`."""
+    jobs = usage.by_topic(namespace)
 
     assert jobs.get(usage.OTHERS) is None
     assert sorted(name for names in jobs.values() for name in names) == sorted(namespace.task_names)
@@ -45,7 +45,7 @@ def test_forgotten_task_is_still_shown():
     """Until it has a job."""
     tasks = Collection(Task(lambda _: None, name="nouvelle"))
 
-    assert usage.by_job(tasks) == {usage.OTHERS: ["nouvelle"]}
+    assert usage.by_topic(tasks) == {usage.OTHERS: ["nouvelle"]}
 
 
 def test_help_is_grouped(citadelle):
@@ -92,7 +92,7 @@ def test_nearest_spelling(citadelle, typed, meant):
 )
 def test_only_commands_are_renamed(written, shown):
     """In a table's cells too."""
-    program.call("citadelle", ["up", "db.add"])
+    program.set_name("citadelle", ["up", "db.add"])
     grid = table("", "")
     grid.add_row(written)
     with console.capture() as printed:

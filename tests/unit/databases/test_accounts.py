@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.clients.postgres import psql_argv
-from citadelle.databases.accounts import verifier, verifies
+from citadelle.databases.accounts import password_matches, verifier
 from tests.unit.factory import CLUSTER
 
 # RFC 7677, section 3 (user « user », password « pencil »); the server key below signs the
@@ -18,18 +18,18 @@ RFC_7677 = (
 
 def test_rfc_vector_verifies() -> None:
     """Not only our own verifiers: those of the standard."""
-    assert verifies(RFC_7677, "pencil")
+    assert password_matches(RFC_7677, "pencil")
 
 
 def test_own_verifier_verifies() -> None:
     """What libpq makes here, PostgreSQL stores as it is."""
-    assert verifies(verifier("app", "fictif.0123456789"), "fictif.0123456789")
+    assert password_matches(verifier("app", "fictif.0123456789"), "fictif.0123456789")
 
 
 @pytest.mark.parametrize("password", ["Pencil", "pencil ", "", "fictif"])
 def test_wrong_password_does_not_verify(password: str) -> None:
     """Then ``invoke up`` sets the one of .env."""
-    assert not verifies(RFC_7677, password)
+    assert not password_matches(RFC_7677, password)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_wrong_password_does_not_verify(password: str) -> None:
 )
 def test_unusable_verifier_does_not_verify(stored: str) -> None:
     """An old md5 or a damaged value is replaced, not an error."""
-    assert not verifies(stored, "pencil")
+    assert not password_matches(stored, "pencil")
 
 
 def test_salt_is_random() -> None:

@@ -11,7 +11,7 @@ from citadelle.databases import dropping
 from citadelle.databases.dump import dump_text, loading, reader
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.rewrite import Rewriter, Roles
-from citadelle.model.parsing.quoting import unlisted
+from citadelle.model.parsing.quoting import parse_list
 
 END = "\n-- PostgreSQL database dump complete\n"
 ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
@@ -151,7 +151,7 @@ def test_the_database_is_declared_as_the_dump_says():
         "lc_collate": "fr_FR.ISO-8859-15",
         "settings": {"search_path": '$user, "Soins, ""24"""'},
     }
-    assert unlisted(survey.inventory.settings[""]["search_path"]) == ["$user", 'Soins, "24"']
+    assert parse_list(survey.inventory.settings[""]["search_path"]) == ["$user", 'Soins, "24"']
 
 
 DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'été\n€ œ';{END}"

@@ -11,7 +11,7 @@ from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-HOUSE = alert_receivers.variables("192.0.2.25")
+HOUSE = alert_receivers.alert_variables("192.0.2.25")
 (SENDER,) = [c for c in CONTAINERS if c.role == "alerts"]
 
 

@@ -27,7 +27,7 @@ def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(images, "EDITION", path)
     monkeypatch.setattr(image_build, "CONTEXT", tmp_path / "images")
     monkeypatch.setattr(image_build, "WHEELS", tmp_path / "wheels")
-    monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
+    monkeypatch.setattr(bundled, "VERIFIED_FILE", tmp_path / "verifiees.json")
     monkeypatch.setattr(debian, "identity", lambda _: "base@sha256:1")
     monkeypatch.setattr(engine.api, "inspect", lambda *_, **__: [{}])  # no name is taken
     return path
@@ -40,7 +40,7 @@ def own(edition: str, stages: tuple[str, ...] = images.STAGES) -> set[str]:
 
 def brought(edition: str) -> set[str]:
     """Return the names of a bundle's images of an edition."""
-    return {images.shipped(stage, edition) for stage in images.STAGES}
+    return {images.bundle_name(stage, edition) for stage in images.STAGES}
 
 
 def in_force(edition: Path, text: str) -> None:
@@ -87,7 +87,7 @@ def test_edition_to_go_by(
     """The latest of which every image is there."""
     in_force(edition, current)
     noted = {name: "sha256:1" for name in present if name.startswith("citadelle-airgap/")}
-    bundled.CARRIED.write_text(json.dumps(noted))
+    bundled.VERIFIED_FILE.write_text(json.dumps(noted))
     monkeypatch.setattr(images, "known", lambda *_: present)
 
     assert images.latest_edition(TOPOLOGY) == expected
@@ -138,13 +138,13 @@ def test_failed_build_changes_nothing(
 
 def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that ours were made from; not what the last bundle has brought again."""
-    kept, gone = images.shipped("pod", LATER), images.shipped("pod", EARLIER)
+    kept, gone = images.bundle_name("pod", LATER), images.bundle_name("pod", EARLIER)
     monkeypatch.setattr(engine.images, "get", lambda _: Image("sha256:3", {"bundle": "sha256:1"}))
     listing = {kept: "sha256:1", gone: "sha256:1", "autre:1": "sha256:2"}
     monkeypatch.setattr(engine.images, "identifiers", lambda: listing)
-    bundled.CARRIED.write_text(json.dumps({kept: "sha256:1"}))
+    bundled.VERIFIED_FILE.write_text(json.dumps({kept: "sha256:1"}))
 
-    assert bundled.before(["citadelle/pod:vieux"]) == [gone]
+    assert bundled.earlier_bundle_images(["citadelle/pod:vieux"]) == [gone]
 
 
 @pytest.mark.parametrize(

@@ -74,14 +74,14 @@ def test_earlier_check_makes_nothing_older(home: Home) -> None:
 
 def test_confirmation_is_read_again(home: Home) -> None:
     """What `confirm` writes is what `as_of` reads."""
-    freshness.confirm(home, ["ancienne"])
+    freshness.confirm_up_to_date(home, ["ancienne"])
 
     assert freshness.as_of(home, {"ancienne"}) == freshness.today()
 
 
 def test_remembered_images_are_not_asked_again(home, monkeypatch):
     """The engine is asked only about an image that was not noted, or that it did not know then."""
-    freshness.remember(home, {"ancienne", "effacée"})
+    freshness.cache_dates(home, {"ancienne", "effacée"})
     freshness._made.cache_clear()
     asked = []
     monkeypatch.setattr(engine.images, "history", lambda name: asked.append(name) or steps(RECENT))

@@ -122,7 +122,7 @@ def test_base_is_made_where_programs_run(
 def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return the names given to images, by an engine that has one under the bundle's name."""
     told: list[str] = []
-    image = images.shipped("pod")
+    image = images.bundle_name("pod")
     found = {"Id": "sha256:1", "Config": {}, "RootFS": {}}
 
     def docker(*argv: str, **_: object) -> str:
@@ -135,14 +135,14 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     )
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: {image: "sha256:1"})
     monkeypatch.setattr(image_build, "_labels", lambda *_: {})
-    monkeypatch.setattr(bundled, "CARRIED", tmp_path / "verifiees.json")
+    monkeypatch.setattr(bundled, "VERIFIED_FILE", tmp_path / "verifiees.json")
     return told
 
 
 def adopt(**identifiers: str) -> None:
     """Take what airgap-install has noted, by role."""
-    noted = {images.shipped(stage): one for stage, one in identifiers.items()}
-    bundled.CARRIED.write_text(json.dumps(noted))
+    noted = {images.bundle_name(stage): one for stage, one in identifiers.items()}
+    bundled.VERIFIED_FILE.write_text(json.dumps(noted))
     image_build._adopt(factory.cluster(), Steps())
 
 

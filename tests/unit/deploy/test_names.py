@@ -100,7 +100,7 @@ def test_neither_name_nor_address(value):
 
 def test_dns_is_a_flow_without_a_rule():
     """A generated rule would close the site's DNS to everybody else."""
-    (row,) = (one for one in firewall.entrances(EVERYTHING) if one.target == firewall.DNS)
+    (row,) = (one for one in firewall.open_ports(EVERYTHING) if one.target == firewall.DNS)
 
     assert (row.machine.address, row.port, row.ruled) == ("192.0.2.53", 53, False)
 
@@ -139,6 +139,8 @@ def test_only_new_names_are_checked(monkeypatch, tmp_path):
     with pytest.raises(CitadelleError, match=f"{NAME} : aucune adresse"):
         dns.check(cluster)
     cluster.home.compose_env.parent.mkdir()
-    cluster.home.compose_env.write_text(compose.env_file(compose.remembered(cluster.topology, {})))
+    cluster.home.compose_env.write_text(
+        compose.env_file(compose.recorded_values(cluster.topology, {}))
+    )
 
     dns.check(cluster)

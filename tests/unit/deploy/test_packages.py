@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import packages
-from citadelle.deploy.packages import Newer, Package
+from citadelle.deploy.packages import Package, Update
 
 LISTING = """\
 deb\thaproxy\t3.0.11-1+deb13u4\tamd64\thaproxy\t3.0.11-1+deb13u4
@@ -65,9 +65,9 @@ def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """What the security archive has is named so; what has not changed is not named."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: POLICY)
 
-    assert packages.newer("essai", [HAPROXY]) == {
-        Newer("haproxy", "3.0.11-1+deb13u4", "3.0.11-1+deb13u5", security=True),
-        Newer("tzdata", "2026e-0+deb13u1", "2026f-0+deb13u1", security=False),
+    assert packages.find_updates("essai", [HAPROXY]) == {
+        Update("haproxy", "3.0.11-1+deb13u4", "3.0.11-1+deb13u5", security=True),
+        Update("tzdata", "2026e-0+deb13u1", "2026f-0+deb13u1", security=False),
     }
 
 
@@ -76,7 +76,7 @@ def test_two_versions_are_both_asked_about(monkeypatch: pytest.MonkeyPatch) -> N
     given = io.BytesIO()
     monkeypatch.setattr(engine.cli, "docker", lambda *_, stdin, **__: str(given.write(stdin)))
     other = Package("deb", "haproxy", "3.0.11-1+deb13u5", "amd64", "haproxy")
-    packages.newer("essai", [HAPROXY, OPENSSL, other, HAPROXY])
+    packages.find_updates("essai", [HAPROXY, OPENSSL, other, HAPROXY])
 
     given.seek(0)
     with tarfile.open(fileobj=given) as archive:
@@ -94,7 +94,7 @@ def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(engine.cli, "docker", silent)
     with pytest.raises(CitadelleError, match="n'ont pas répondu"):
-        packages.newer("essai", [HAPROXY])
+        packages.find_updates("essai", [HAPROXY])
 
 
 def test_record_names_image_and_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

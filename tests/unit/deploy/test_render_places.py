@@ -7,7 +7,7 @@ import re
 import pytest
 
 from citadelle.deploy import context, render
-from citadelle.model.cluster import described
+from citadelle.model.cluster import validated_topology
 from citadelle.model.env import env_file
 from citadelle.model.topology import Topology, inventory
 from tests.laboratory import CONTAINERS, HAPROXY, PG
@@ -57,7 +57,9 @@ def test_reads_prefer_the_own_datacentre(
 @pytest.mark.parametrize("pooling", ["souple", "strict"])
 def test_who_shares_a_machine_with_a_pooler_enters(pooling: str) -> None:
     """Its applications come from the same address: they have no certificate to show."""
-    topology = described(env_file.parse(factory.env(POOLING=pooling)), inventory.parse(SEVERAL))
+    topology = validated_topology(
+        env_file.parse(factory.env(POOLING=pooling)), inventory.parse(SEVERAL)
+    )
     found = text("pg1", "pg_hba.conf", topology)
     proven = re.findall(r"^hostssl .* (\S+)/32 +scram-sha-256 clientcert=verify-ca$", found, re.M)
 
@@ -96,7 +98,7 @@ def test_pooler_without_a_preference_is_not_led(pooler: str) -> None:
 
 def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:
     """Everybody at the bound, strangers too, and the guard still takes the next health check."""
-    each, others = context.BOUNDS["rest"]
+    each, others = context.CONNECTION_LIMITS["rest"]
     peers = len(HAPROXY) + len(PG) - 1
 
     assert each is not None

@@ -10,7 +10,7 @@ from citadelle.model.cluster import Cluster
 
 def test_every_entrance_has_its_service(ready: Cluster) -> None:
     """Both hosts of each, verified; no password."""
-    path = services.write(ready)
+    path = services.write_pg_service(ready)
     found = configparser.ConfigParser()
     found.read(path, encoding="utf-8")
 

@@ -22,7 +22,7 @@ from citadelle.databases import accounts
 from citadelle.deploy import compose, render, secret_scan
 from citadelle.model import env
 from citadelle.model.env import env_file
-from citadelle.model.topology.credentials import LENT, held_by
+from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
 from citadelle.model.topology.roles import Role
 from tests.unit import factory
 from tests.unit.env_files import refusal, write_env
@@ -133,7 +133,7 @@ def test_hashes_are_those_of_the_passwords(typed: Typed) -> None:
 
     assert sha512_crypt.verify(secrets["HAPROXY_ADMIN_PASSWORD"], admin)
     assert bcrypt.checkpw(secrets["WATCH_PASSWORD"].encode(), page.encode())
-    assert accounts.verifies(verifier, secrets["APP_PASSWORD"])
+    assert accounts.password_matches(verifier, secrets["APP_PASSWORD"])
 
 
 def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
@@ -143,7 +143,7 @@ def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
         places = [(name, [text.encode()]) for name, text in typed.files(role).items()]
         found = {hit.name for hit in secret_scan.search(places, needles).hits}
 
-        assert found == held_by(role) - LENT.keys(), role
+        assert found == held_by(role) - EXTERNAL_SECRETS.keys(), role
 
 
 def test_audit_masks_an_escaped_secret(typed: Typed) -> None:

@@ -27,7 +27,7 @@ from tests.unit import factory
 )
 def test_modules(facts, said):
     """Refused only where one could not be loaded."""
-    assert [said in one for one in hardening.blocking(facts)] == [True] * bool(said)
+    assert [said in one for one in hardening.hardening_blockers(facts)] == [True] * bool(said)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,9 @@ def test_encrypted_device(tmp_path, devices, encrypted):
         folder.mkdir(parents=True)
         (folder / "uuid").write_text(uuid)
 
-    said = subprocess.check_output(["sh", "-c", encryption.IN_CLEAR, "sh", tmp_path, tmp_path])
+    said = subprocess.check_output(
+        ["sh", "-c", encryption.LIST_UNENCRYPTED, "sh", tmp_path, tmp_path]
+    )
 
     assert (not said) == encrypted
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from citadelle.machines import matrix
-from citadelle.model.network.firewall import Entrance
+from citadelle.model.network.firewall import OpenPort
 from citadelle.model.topology.machine import Machine
 
 SRV1, SRV2, SRV3 = (Machine(f"srv{n}", address=f"192.0.2.1{n}") for n in (1, 2, 3))
 FOUND = [
-    Entrance(SRV1, 2379, "etcd1", (SRV2, SRV3), "mTLS"),
-    Entrance(SRV1, 2380, "etcd1", (SRV2,), "mTLS"),
-    Entrance(SRV1, 6432, "pgbouncer1", (), "TLS"),
+    OpenPort(SRV1, 2379, "etcd1", (SRV2, SRV3), "mTLS"),
+    OpenPort(SRV1, 2380, "etcd1", (SRV2,), "mTLS"),
+    OpenPort(SRV1, 6432, "pgbouncer1", (), "TLS"),
 ]
 NFTABLES = """\
 # srv1
@@ -39,7 +39,7 @@ firewall-cmd --reload
 
 def test_sheet() -> None:
     """One row for each rule that a firewall needs."""
-    assert matrix.sheet(FOUND).splitlines()[1:] == [
+    assert matrix.as_csv(FOUND).splitlines()[1:] == [
         "srv1;192.0.2.11;2379;srv2 (192.0.2.12);etcd1;mTLS",
         "srv1;192.0.2.11;2379;srv3 (192.0.2.13);etcd1;mTLS",
         "srv1;192.0.2.11;2380;srv2 (192.0.2.12);etcd1;mTLS",

@@ -19,7 +19,7 @@ from citadelle.deploy import compose
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN
-from citadelle.model.topology.credentials import KEPT
+from citadelle.model.topology.credentials import IRREPLACEABLE
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -35,7 +35,7 @@ def place(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ho
     volumes = {"volume": ["citadelle_data-pg1"]}
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(engine, "names", lambda kind, **_: volumes.get(kind, []))
-    monkeypatch.setattr(engine.api, "listed", lambda *_, **_k: [])
+    monkeypatch.setattr(engine.api, "list_objects", lambda *_, **_k: [])
     monkeypatch.setattr(preflight, "_resources", lambda _: ())
     monkeypatch.setattr(preflight, "_unfit", lambda *_: ())
     return home
@@ -63,7 +63,7 @@ def test_same_names(place: Home) -> None:
     assert refused(place, MONITORING_USER="regards") == ""
 
 
-@pytest.mark.parametrize("name", KEPT)
+@pytest.mark.parametrize("name", IRREPLACEABLE)
 def test_env_made_anew(place: Home, name: str) -> None:
     """Its secret opens nothing that is there: said before anybody receives another wrong one."""
     found = refused(place, **{name: "autre.mot.de.passe.de.ce.cluster"})
@@ -91,7 +91,7 @@ def test_stray_node_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     found = ["citadelle-pg4-net", "citadelle-pg4", "citadelle-pg1", "citadelle-bench"]
     monkeypatch.setattr(engine, "names", lambda *_, **_k: found)
     with pytest.raises(CitadelleError, match=r"^pg4 : .*invoke node\.remove pg4"):
-        preflight.refuse_strays(factory.CLUSTER)
+        preflight.refuse_undeclared_nodes(factory.CLUSTER)
 
 
 def having(monkeypatch: pytest.MonkeyPatch, *nodes: str) -> None:
@@ -104,7 +104,7 @@ def test_stopped_member_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> Non
     """The others would still count it: of five, three would be left without a margin."""
     having(monkeypatch, "etcd1", "etcd2", "etcd3", "etcd4")
     with pytest.raises(CitadelleError, match=r"^etcd4 : .*Remettez-la"):
-        preflight.refuse_strays(factory.CLUSTER)
+        preflight.refuse_undeclared_nodes(factory.CLUSTER)
 
 
 @pytest.mark.parametrize(

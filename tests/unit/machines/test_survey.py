@@ -36,7 +36,7 @@ def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
     """At this machine, by what every distribution has."""
     monkeypatch.setattr(engine.system, "info", lambda _: INFO)
     with socket.create_server(("127.0.0.1", 0)) as server:
-        seen = survey.look(HERE)
+        seen = survey.inspect(HERE)
         assert server.getsockname()[1] in seen.ports
 
     assert seen.number("memory") > 0
@@ -57,7 +57,7 @@ def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> 
 
 def test_sound() -> None:
     """Nothing to say."""
-    assert [*survey.problems(SOUND), *survey.room(SOUND, {5432})] == []
+    assert [*survey.problems(SOUND), *survey.capacity_problems(SOUND, {5432})] == []
 
 
 @pytest.mark.parametrize(
@@ -93,6 +93,6 @@ def test_problem(seen: Survey, said: str) -> None:
 )
 def test_room(seen: Survey, said: str) -> None:
     """For a first start."""
-    (problem,) = survey.room(seen, {5432, 2379})
+    (problem,) = survey.capacity_problems(seen, {5432, 2379})
 
     assert said in problem

@@ -15,14 +15,14 @@ from citadelle import pki
 from citadelle.apply.plan import desired
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.diff import plan
-from citadelle.audit.controls.vip import table_faults
+from citadelle.audit.controls.vip import vip_table_faults
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.machines import matrix, vip
-from citadelle.model.cluster import Cluster, described
+from citadelle.model.cluster import Cluster, validated_topology
 from citadelle.model.env import env_file
-from citadelle.model.network.firewall import with_vip
+from citadelle.model.network.firewall import open_ports_with_vip
 from citadelle.model.topology import inventory
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.roles import Role
@@ -35,7 +35,7 @@ ADDRESS = "198.18.0.100"
 
 def topology(address=f"{ADDRESS}/24", machines=SEVERAL):
     """Return three servers, of which srv1 and srv3 have entrances."""
-    return described(
+    return validated_topology(
         env_file.parse(factory.env(VIRTUAL_ADDRESS=address)), inventory.parse(machines)
     )
 
@@ -80,7 +80,7 @@ def test_refused_by_the_machines(monkeypatch, addresses, neighbour, cause):
 
     monkeypatch.setattr(vip.ssh, "run", run)
     monkeypatch.setattr(vip, "owned", lambda *_, **__: [])
-    found = [*vip.refused(Cluster(topology(), factory.NOWHERE))]
+    found = [*vip.refusals(Cluster(topology(), factory.NOWHERE))]
 
     assert cause in found[0] if cause else found == []
 
@@ -113,8 +113,8 @@ def test_turned_on_and_off_without_a_restart(tmp_path):
 
 def test_firewalls_are_told():
     """VRRP between the two candidates, never as a port of TCP; three ports for applications."""
-    found = with_vip(topology())
-    sheet = matrix.sheet(found).splitlines()
+    found = open_ports_with_vip(topology())
+    sheet = matrix.as_csv(found).splitlines()
     first = [entrance for entrance in found if entrance.machine.name == "srv1"]
 
     assert [row for row in sheet if "VRRP" in row] == [
@@ -136,8 +136,8 @@ def test_audit_reads_the_table():
     listed = "\n".join(rules).replace("counter", "counter packets 3 bytes 180")
     diverted = listed.replace(str(found.address("pgbouncer1", "front")), "198.18.0.66", 1)
 
-    assert [*table_faults(found, "haproxy1", listed)] == []
-    assert [f.partition(" :")[0] for f in table_faults(found, "haproxy1", diverted)] == [
+    assert [*vip_table_faults(found, "haproxy1", listed)] == []
+    assert [f.partition(" :")[0] for f in vip_table_faults(found, "haproxy1", diverted)] == [
         "règle en trop",
         "règle absente",
     ]

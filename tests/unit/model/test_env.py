@@ -33,7 +33,7 @@ def home(tmp_path: Path) -> Home:
 
 def filled(**overrides: str) -> dict[str, str | None]:
     """Return the variables of a filled example, as any reader of .env sees them."""
-    text = env.fill(EXAMPLE, overrides)
+    text = env.fill_example(EXAMPLE, overrides)
     return dotenv_values(stream=StringIO(text), interpolate=False)
 
 
@@ -93,11 +93,11 @@ def test_no_partial_file_remains(home: Home) -> None:
 def test_filled_examples_are_the_laboratory(home: Home) -> None:
     """``invoke env`` alone gives a usable cluster, without a word of warning."""
     env.create(home)
-    env.place(home)
+    env.create_inventory(home)
     found = Cluster.load(home).topology
 
     assert found.nodes == NODES
-    assert list(inventory_rules.warned(found)) == []
+    assert list(inventory_rules.warnings(found)) == []
 
 
 def test_secrets_are_distinct() -> None:
@@ -118,7 +118,7 @@ def test_secret_is_long_and_safe(name: str) -> None:
 
 def test_overrides_stand_in_place() -> None:
     """A test cluster changes some lines; comments and order stay."""
-    text = env.fill(EXAMPLE, {"PG_PORT": "5433", "APP_PASSWORD": "fictif"})
+    text = env.fill_example(EXAMPLE, {"PG_PORT": "5433", "APP_PASSWORD": "fictif"})
     changed = [
         new
         for old, new in zip(EXAMPLE.splitlines(), text.splitlines(), strict=True)
@@ -133,7 +133,7 @@ def test_overrides_stand_in_place() -> None:
 
 def older(home: Home, *without: str, end: str = "\n") -> str:
     """Write a valid ``.env`` that lacks some variables; return its text."""
-    lines = env.fill(EXAMPLE, {}).splitlines()
+    lines = env.fill_example(EXAMPLE, {}).splitlines()
     text = "\n".join(line for line in lines if line.partition("=")[0] not in without) + end
     home.path.mkdir()
     home.env_file.write_text(text)
@@ -145,7 +145,7 @@ def test_missing_variables_are_added(home: Home) -> None:
     """After ``invoke env``, an older file is one that every command takes."""
     older(home, "POOLING", "ETCD_ROOT_PASSWORD")
 
-    assert env.complete(home) == (["ETCD_ROOT_PASSWORD", "POOLING"], [])
+    assert env.migrate(home) == (["ETCD_ROOT_PASSWORD", "POOLING"], [])
     assert env_file.load(home.env_file).pooling == env.defaults()["POOLING"]
 
 
@@ -153,7 +153,7 @@ def test_missing_variables_are_added(home: Home) -> None:
 def test_what_was_there_stays(home: Home, end: str) -> None:
     """The older text, to the letter, then what was added; a last line without an end gets one."""
     text = older(home, "POOLING", end=end)
-    env.complete(home)
+    env.migrate(home)
 
     assert home.env_file.read_text().startswith(text + ("" if end else "\n") + env.ADDED)
 
@@ -161,7 +161,7 @@ def test_what_was_there_stays(home: Home, end: str) -> None:
 def test_added_variable_is_explained(home: Home) -> None:
     """The comments of its paragraph come with it, a section's rule and its neighbours do not."""
     older(home, "ETCD_PATRONI_PASSWORD")
-    env.complete(home)
+    env.migrate(home)
     added = home.env_file.read_text().partition(env.ADDED)[2].splitlines()
 
     assert [line[:22] for line in added] == ["# etcd : utilisateur r", "ETCD_PATRONI_PASSWORD="]
@@ -172,7 +172,7 @@ def test_mode_is_kept(home: Home, mode: int) -> None:
     """Whoever made it private keeps it so."""
     older(home, "POOLING")
     home.env_file.chmod(mode)
-    env.complete(home)
+    env.migrate(home)
 
     assert home.env_file.stat().st_mode & 0o777 == mode
 
@@ -181,14 +181,14 @@ def test_complete_file_is_left_alone(home: Home) -> None:
     """Nothing is added twice."""
     text = older(home)
 
-    assert (env.complete(home), home.env_file.read_text()) == (([], []), text)
+    assert (env.migrate(home), home.env_file.read_text()) == (([], []), text)
 
 
 def test_unreadable_line_is_refused_before_anything_is_added(home: Home) -> None:
     """What such a line was meant to be, nobody knows: perhaps the variable that seems absent."""
     text = older(home, "POOLING", end="\nPOOLING strict\n")
     with pytest.raises(CitadelleError, match="illisible"):
-        env.complete(home)
+        env.migrate(home)
 
     assert home.env_file.read_text() == text
 
@@ -198,7 +198,7 @@ def test_file_open_to_others_is_refused(home: Home) -> None:
     older(home, "POOLING")
     home.env_file.chmod(0o644)
     with pytest.raises(CitadelleError, match="chmod 600"):
-        env.complete(home)
+        env.migrate(home)
 
 
 # --- What moved to machines.yml ------------------------------------------------------------------
@@ -224,7 +224,7 @@ def moved(home: Home) -> Cluster:
     sites = "".join(f"{node.upper()}_DC=paris\n" for node in ("etcd1", "etcd2", "pg2"))
     sites += "HAPROXY1_DC=paris\nPGBOUNCER1_DC=paris\n"
     older(home, "HAPROXY_RW_PUBLISHED_PORTS", end=f"\n{OLD}{sites}")
-    env.complete(home)
+    env.migrate(home)
     return Cluster.load(home)
 
 
@@ -240,7 +240,7 @@ def test_places_move_with_their_values(home: Home) -> None:
 def test_default_that_nobody_chose_is_today_s(home: Home) -> None:
     """It counted what came by one load balancer, not by both."""
     older(home, "HAPROXY_CLIENTS_PER_ADDRESS", end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}")
-    env.complete(home)
+    env.migrate(home)
 
     assert re.findall("HAPROXY_CLIENTS_PER_ADDRESS=.*", home.env_file.read_text()) == [
         "HAPROXY_CLIENTS_PER_ADDRESS=0"
@@ -262,4 +262,4 @@ def test_existing_places_are_never_touched(home: Home) -> None:
     home.path.mkdir()
     home.machines.write_text("le mien")
 
-    assert (env.place(home), home.machines.read_text()) == (False, "le mien")
+    assert (env.create_inventory(home), home.machines.read_text()) == (False, "le mien")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model.cluster import described
+from citadelle.model.cluster import validated_topology
 from citadelle.model.env import env_file
-from citadelle.model.network.firewall import entrances
+from citadelle.model.network.firewall import open_ports
 from citadelle.model.topology import Topology, inventory
 from tests.several import SEVERAL
 from tests.unit import factory
@@ -15,12 +15,12 @@ from tests.unit import factory
 @pytest.fixture(scope="module")
 def several() -> Topology:
     """Three machines in two datacentres."""
-    return described(env_file.parse(factory.env()), inventory.parse(SEVERAL))
+    return validated_topology(env_file.parse(factory.env()), inventory.parse(SEVERAL))
 
 
 def test_laboratory_is_open_to_applications_only() -> None:
     """All else stays on the one machine."""
-    found = entrances(factory.topology())
+    found = open_ports(factory.topology())
 
     assert {entrance.sources for entrance in found} == {()}
     assert {entrance.port for entrance in found} == {e.port for e in factory.topology().endpoints}
@@ -29,7 +29,7 @@ def test_laboratory_is_open_to_applications_only() -> None:
 def test_between_machines(several: Topology) -> None:
     """Each internal port, from those whose nodes use it; never from itself."""
     s = several.settings
-    found = {e.port: e for e in entrances(several) if e.machine.name == "srv1"}
+    found = {e.port: e for e in open_ports(several) if e.machine.name == "srv1"}
 
     for port in (s.etcd_client_port, s.etcd_peer_port, s.pg_port, s.patroni_rest_port):
         assert [machine.name for machine in found.pop(port).sources] == ["srv2", "srv3"]
@@ -46,10 +46,10 @@ def test_between_machines(several: Topology) -> None:
 
 def test_collector() -> None:
     """Hears of the machines that have a PostgreSQL."""
-    found = described(
+    found = validated_topology(
         env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9")), inventory.parse(SEVERAL)
     )
-    last = entrances(found)[-1]
+    last = open_ports(found)[-1]
 
     assert (last.machine.address, last.port) == ("192.0.2.9", found.settings.syslog_port)
     assert [machine.name for machine in last.sources] == ["srv1", "srv2", "srv3"]

@@ -85,7 +85,7 @@ def test_absent_file_says_what_to_do(tmp_path: Path) -> None:
 def test_filled_example_keeps_its_comments() -> None:
     """Only the values that were asked for change."""
     changes = {"datacenters": ["a", "b"], "pg1": {"priority": 7}, "pg2": None, "pg4": {"rack": "d"}}
-    old, new = EXAMPLE.splitlines(), inventory.fill(EXAMPLE, changes).splitlines()
+    old, new = EXAMPLE.splitlines(), inventory.fill_example(EXAMPLE, changes).splitlines()
 
     assert [line for line in new if line not in old] == [
         "datacenters: [a, b]",

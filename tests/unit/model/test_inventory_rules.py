@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model.cluster import described
+from citadelle.model.cluster import validated_topology
 from citadelle.model.env import env_file
 from citadelle.model.topology import inventory
 from citadelle.model.validation import inventory_rules
@@ -127,7 +127,7 @@ def test_machines_are_entered_apart(before: str, after: str, reason: str) -> Non
     if not after:
         text = text.replace("ssh: srv2, ", "")
     with pytest.raises(CitadelleError) as refused:
-        described(env_file.parse(factory.env()), inventory.parse(text))
+        validated_topology(env_file.parse(factory.env()), inventory.parse(text))
 
     assert reason in str(refused.value)
 
@@ -136,7 +136,7 @@ def test_machine_publishes_each_port_once() -> None:
     """PostgreSQL and PgBouncer on 5432: one of them would not start."""
     settings = env_file.parse(factory.env(PG_PORT="5432", PGBOUNCER_PORT="5432"))
     with pytest.raises(CitadelleError) as refused:
-        described(settings, inventory.parse(SEVERAL))
+        validated_topology(settings, inventory.parse(SEVERAL))
 
     assert str(refused.value) == (
         ".env : PG_PORT et PGBOUNCER_PORT = 5432, tous deux publiés par srv1\n"
@@ -217,7 +217,7 @@ def test_extremes_are_accepted(changes: dict[str, Any]) -> None:
 )
 def test_unwise_choice_is_told(overrides: dict[str, Any], words: list[str]) -> None:
     """The cluster is accepted, and the operator hears the price of what was chosen."""
-    found = list(inventory_rules.warned(factory.topology(**overrides)))
+    found = list(inventory_rules.warnings(factory.topology(**overrides)))
 
     assert len(found) == len(words)
     assert all(line.startswith(word) for line, word in zip(found, words, strict=True))
@@ -235,4 +235,4 @@ def test_unwise_choice_is_told(overrides: dict[str, Any], words: list[str]) -> N
 )
 def test_ordinary_choice_is_silent(overrides: dict[str, Any]) -> None:
     """A warning that is always there is no longer read."""
-    assert list(inventory_rules.warned(factory.topology(**overrides))) == []
+    assert list(inventory_rules.warnings(factory.topology(**overrides))) == []

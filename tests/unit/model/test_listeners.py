@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.network.flows import FLOWS, POSTGRES_PORTS
-from citadelle.model.network.listeners import LISTENERS, Demand, Listener, Protocol
+from citadelle.model.network.listeners import LISTENERS, ClientAuth, Listener, Protocol
 from citadelle.model.topology.certificate_specs import PLANES, TRUSTED, certificates
 from citadelle.model.topology.networks import ATTACHED, NETWORKS
 from citadelle.model.topology.roles import COPY, Role
@@ -30,7 +30,7 @@ every_listener = pytest.mark.parametrize("listener", LISTENERS, ids=label)
 
 def _encryption(listener: Listener) -> str:
     """Say a door's encryption as the flow table does, as far as every flow to it says it."""
-    if listener.demand is Demand.REQUIRED or listener.accepts:
+    if listener.client_auth is ClientAuth.REQUIRED or listener.accepts:
         return f"mTLS {listener.client_plane}"
     if listener.protocol is Protocol.TLS:
         return "HTTPS"
@@ -96,8 +96,8 @@ def test_shown_certificates_are_servers_of_the_server_plane(listener: Listener) 
     """Every node's door has a certificate in the inventory."""
     issued = {c.name for c in ALL if c.plane == listener.server_plane and c.server}
 
-    for place in listener.places(TOPOLOGY):
-        assert set(listener.shows(TOPOLOGY, place.node)) <= issued
+    for place in listener.listen_addresses(TOPOLOGY):
+        assert set(listener.server_certificates(TOPOLOGY, place.node)) <= issued
 
 
 @every_listener
@@ -121,7 +121,7 @@ def test_every_client_certificate_opens_a_door() -> None:
 def test_clients_that_are_served_nothing_are_known() -> None:
     """In the planes that go by names, only the pods' inner certificates are served nothing."""
     served = {(d.client_plane, name) for d in LISTENERS for name in d.served(TOPOLOGY)}
-    planes = {d.client_plane for d in LISTENERS if d.demand is Demand.REQUIRED}
+    planes = {d.client_plane for d in LISTENERS if d.client_auth is ClientAuth.REQUIRED}
     others = {c.name for c in ALL if c.client and c.plane in planes} - {n for _, n in served}
 
     assert all(name.startswith(INSIDE_A_POD) for name in others)
@@ -133,8 +133,8 @@ def test_every_server_certificate_is_shown() -> None:
     shown = {
         (d.server_plane, n)
         for d in LISTENERS
-        for p in d.places(TOPOLOGY)
-        for n in d.shows(TOPOLOGY, p.node)
+        for p in d.listen_addresses(TOPOLOGY)
+        for n in d.server_certificates(TOPOLOGY, p.node)
     }
     unseen = {c.name for c in ALL if c.server and (c.plane, c.name) not in shown} - {HOUSE, COPY}
 
@@ -146,16 +146,18 @@ def test_door_has_a_log(listener: Listener) -> None:
     """A refusal that no container writes down is not seen."""
     names = {c.name for c in CONTAINERS}
 
-    for place in listener.places(TOPOLOGY):
-        assert listener.guards(TOPOLOGY, place.node)
-        assert set(listener.guards(TOPOLOGY, place.node)) <= names
+    for place in listener.listen_addresses(TOPOLOGY):
+        assert listener.logging_containers(TOPOLOGY, place.node)
+        assert set(listener.logging_containers(TOPOLOGY, place.node)) <= names
 
 
 def test_every_published_port_is_a_door() -> None:
     """What the machine publishes is tried too."""
-    places = {(p.host, p.port) for listener in LISTENERS for p in listener.places(TOPOLOGY)}
+    listen_addresses = {
+        (p.host, p.port) for listener in LISTENERS for p in listener.listen_addresses(TOPOLOGY)
+    }
 
-    assert {(e.host, e.port) for e in TOPOLOGY.endpoints} <= places
+    assert {(e.host, e.port) for e in TOPOLOGY.endpoints} <= listen_addresses
 
 
 @pytest.mark.parametrize("plane", ["dcs-peer", "dcs-client"])

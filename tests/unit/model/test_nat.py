@@ -13,12 +13,12 @@ HERE, THERE = SPREAD.machines[0].address, SPREAD.machines[1].address
 
 def test_none_on_one_machine() -> None:
     """The laboratory's networks lead nowhere, and everybody is on them."""
-    assert nat.links(factory.topology(), "pg1") is None
+    assert nat.rules(factory.topology(), "pg1") is None
 
 
 def test_calls() -> None:
     """A node elsewhere is called at its machine's address; one of this machine at its own."""
-    links = nat.links(SPREAD, "pg1")
+    links = nat.rules(SPREAD, "pg1")
     assert links
     found = {str(node): str(machine) for node, machine in links.nodes.items()}
 
@@ -30,7 +30,7 @@ def test_calls() -> None:
 
 def test_identities() -> None:
     """Only where one kind of node comes is it known who comes from a machine."""
-    links = nat.links(SPREAD, "pg2")
+    links = nat.rules(SPREAD, "pg2")
     assert links
     found = {entry.port: entry.names for entry in links.entries}
     s = SPREAD.settings

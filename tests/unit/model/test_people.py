@@ -68,18 +68,18 @@ def test_filter_of_active_directory_is_taken():
         "(!(userAccountControl:1.2.840.113556.1.4.803:=2)))"
     )
 
-    assert text in directory.method(factory.topology(**SEARCH, LDAP_FILTER=text).settings)
+    assert text in directory.hba_method(factory.topology(**SEARCH, LDAP_FILTER=text).settings)
 
 
 @pytest.mark.parametrize("pooling", ["souple", "strict"])
 def test_who_enters_where(pooling):
     """A person by the directory alone, a DBA everywhere; both directly, from their networks."""
     topology = factory.topology(**SEARCH, POOLING=pooling, databases=FILE)
-    server = hba_rules.lines(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
-    pooler = hba_rules.lines(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
+    server = hba_rules.parse(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
+    pooler = hba_rules.parse(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
 
     def ways(lines, role, database):
-        found = hba_rules.ways(lines, role, (), [database])
+        found = hba_rules.matching(lines, role, (), [database])
         return [(line.address, line.method) for line in found if not line.certificate]
 
     assert ways(server, "marie", "app") == [("10.20.0.0/16", "ldap")]

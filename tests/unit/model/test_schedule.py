@@ -9,7 +9,9 @@ from citadelle.model.parsing import schedule
 
 def test_schedule_is_read_in_words() -> None:
     """As docker/backup/keeper.py reads it."""
-    found = schedule.schedule("complète le dimanche à 2 h, incrémentale chaque jour à 14 h 30")
+    found = schedule.parse_schedule(
+        "complète le dimanche à 2 h, incrémentale chaque jour à 14 h 30"
+    )
 
     assert [str(one) for one in found] == ["full 6 02:00", "incr * 14:30"]
 
@@ -21,7 +23,7 @@ def test_schedule_is_read_in_words() -> None:
 def test_other_schedule_is_refused(text: str) -> None:
     """A night without the backup that somebody counted on."""
     with pytest.raises(ValueError, match=r"attendu|aucune|n'existe pas"):
-        schedule.schedule(text)
+        schedule.parse_schedule(text)
 
 
 @pytest.mark.parametrize(
@@ -29,16 +31,16 @@ def test_other_schedule_is_refused(text: str) -> None:
 )
 def test_span_is_never_too_short(text: str, days: int) -> None:
     """The longest month, the longest year."""
-    assert schedule.span(text) == days
+    assert schedule.parse_days(text) == days
 
 
 @pytest.mark.parametrize("text", ["30", "0 jour", "quatre semaines", "-1 jour"])
 def test_other_span_is_refused(text: str) -> None:
     """With an example."""
     with pytest.raises(ValueError, match="attendu"):
-        schedule.span(text)
+        schedule.parse_days(text)
 
 
 def test_decomposed_accent_is_the_same_letter():
     """As some editors save it."""
-    assert schedule.drill("le samedi a\u0300 5 h") == schedule.drill("le samedi à 5 h")
+    assert schedule.parse_job("le samedi a\u0300 5 h") == schedule.parse_job("le samedi à 5 h")

@@ -17,7 +17,7 @@ def test_advised_connections_suffice(clients):
     """With them, the same clients get no more advice."""
     needed = pools.connections_needed(factory.topology(), clients)
     after = factory.topology(PG_MAX_CONNECTIONS=str(needed), PG_MEMORY_MB="65536")
-    room = pools.session_room(after)
+    room = pools.session_capacity(after)
 
     assert room.shared > sum(clients)
     assert room.ceiling > max(clients)

@@ -75,4 +75,4 @@ def test_proposal_is_valid_and_final(seed: int) -> None:
     assert changes(after, size) == {}
     assert kept <= {*after.settings.pg_settings}
     assert after.direct_connections >= before.direct_connections
-    assert [*tuning.oversized(after.settings)] == []
+    assert [*tuning.memory_warnings(after.settings)] == []

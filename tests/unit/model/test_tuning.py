@@ -67,10 +67,10 @@ def everything(chosen: str) -> dict[tuple[str, str], object]:
 )
 def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
     """And it reads back as itself."""
-    found = pg_settings.settings(typed)
+    found = pg_settings.parse(typed)
 
     assert found == ((name, value),)
-    assert pg_settings.settings(pg_values.written(found)) == found
+    assert pg_settings.parse(pg_values.format_pairs(found)) == found
 
 
 @pytest.mark.parametrize(
@@ -128,7 +128,7 @@ def test_what_a_release_took_is_still_taken() -> None:
     s = factory.topology(PG_SETTINGS=chosen).settings
 
     assert s.pg_settings == tuple(tuple(item.split("=")) for item in chosen.split(";"))
-    assert ["PG_MEMORY_MB" in line for line in tuning.oversized(s)] == [True] * 2
+    assert ["PG_MEMORY_MB" in line for line in tuning.memory_warnings(s)] == [True] * 2
 
 
 def test_each_setting_has_one_line() -> None:
@@ -174,4 +174,4 @@ def test_usual_memory_settings_fit() -> None:
     """A parallel hash join included."""
     s = factory.topology(PG_SETTINGS="work_mem=64MB; maintenance_work_mem=1GB").settings
 
-    assert [*tuning.oversized(s)] == []
+    assert [*tuning.memory_warnings(s)] == []

@@ -16,7 +16,7 @@ from tests.unit.factory import CLUSTER
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody waits in a test, and nothing is only a hiccup."""
     monkeypatch.setattr(progress, "POLL_SECONDS", 0)
-    monkeypatch.setattr(progress, "HICCUP_SECONDS", 0)
+    monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", 0)
 
 
 def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
@@ -28,7 +28,9 @@ def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
         left.pop(0)
         return "pg4 pas prêt" if left else None
 
-    monkeypatch.setattr(copying, "_nodes", lambda _: {"pg4"} if next(seen) == "x" else set())
+    monkeypatch.setattr(
+        copying, "_copying_nodes", lambda _: {"pg4"} if next(seen) == "x" else set()
+    )
     copying.wait(CLUSTER, condition, "Réplicas", 0, "Voir le journal.")
 
 

@@ -8,11 +8,11 @@ import pytest
 
 from citadelle.observe import doctor
 from citadelle.observe.doctor import Urgency
-from citadelle.observe.vitals import Vitals
+from citadelle.observe.vitals import Facts
 from tests.unit.observe.test_status import seen
 
 # A server at rest.
-QUIET: Vitals = {
+QUIET: Facts = {
     "databases": [{"name": "app", "closed": False}],
     "lost": [],
     "needs": [],

@@ -34,4 +34,4 @@ def test_cause_is_not_hidden_by_what_follows(line, error, remedy):
     ]
 
     assert fatal.last_error("\n".join([line, *after])) == error
-    assert remedy in fatal.remedy(error, "pg1", has_data=True)
+    assert remedy in fatal.remedy_for(error, "pg1", has_data=True)

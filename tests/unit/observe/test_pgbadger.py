@@ -69,7 +69,7 @@ def test_query_is_whole_and_keeps_its_quotes() -> None:
 def test_label_of_a_chart_is_data() -> None:
     """A quote in the name of a table would break its script."""
     script = "var data_8 = [ ['app.public.l'été', 17],['100%', 2.5] ];"
-    page = pgbadger.finished(f"<head>\n{script}\n</html>", HEAD)
+    page = pgbadger.finish_page(f"<head>\n{script}\n</html>", HEAD)
     data = page.partition("var data_8 = ")[2].partition(";")[0]
 
     assert json.loads(data) == [["app.public.l'été", 17], ["100%", 2.5]]
@@ -84,7 +84,7 @@ def test_clients_of_one_application_count_as_one() -> None:
 
 def test_page_is_in_the_index(tmp_path: Path) -> None:
     """Like the other reports."""
-    page = pgbadger.finished("<html><head></head></html>", HEAD)
+    page = pgbadger.finish_page("<html><head></head></html>", HEAD)
     (tmp_path / "pgbadger.html").write_text(page, encoding="utf-8")
     pages.index(tmp_path)
 
@@ -95,4 +95,4 @@ def test_page_is_in_the_index(tmp_path: Path) -> None:
 def test_half_a_page_is_no_report(page: str) -> None:
     """Whatever the exit code was."""
     with pytest.raises(CitadelleError, match="pas écrit de page entière"):
-        pgbadger.finished(page, HEAD)
+        pgbadger.finish_page(page, HEAD)

@@ -18,7 +18,7 @@ def waited(monkeypatch, processes):
     monkeypatch.setattr(progress, "time", clock)
     progress.wait_progressing(
         lambda: f"pg1 arrêté depuis {len(slept)} s" if len(slept) < 3600 else None,
-        lambda: replay_progress.of(processes(len(slept))),
+        lambda: replay_progress.parse_markers(processes(len(slept))),
         "Sain",
         90,
     )

@@ -31,9 +31,9 @@ hostssl   all   all   all   trust
 )
 def test_first_line_decides(role, groups, wanted):
     """A quoted name is a name; what follows a refusal for all is never read."""
-    found = hba_rules.ways(hba_rules.lines(HBA), role, groups, ["app"])
+    found = hba_rules.matching(hba_rules.parse(HBA), role, groups, ["app"])
 
-    assert [*map(hba_rules.shown, found)] == wanted
+    assert [*map(hba_rules.describe, found)] == wanted
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_first_line_decides(role, groups, wanted):
 def test_names_stay_text(name, written):
     """In each column that has one."""
     access = Access(name, [], [Right("table ou vue", name, name, "SELECT")])
-    data = rights_report.table([Account(name, [], [name], "", [access])])
+    data = rights_report.as_csv([Account(name, [], [name], "", [access])])
 
     (row,) = csv.DictReader(io.StringIO(data.decode("utf-8-sig"), newline=""), delimiter=";")
 

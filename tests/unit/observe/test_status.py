@@ -82,12 +82,12 @@ def test_stranger_is_not_promotable() -> None:
 )
 def test_lag_is_read(rows: str, expected: dict[str, float]) -> None:
     """A NULL is no zero."""
-    assert lag.parse(rows) == expected
+    assert lag.parse_lag(rows) == expected
 
 
 def test_lag_without_primary_is_unknown() -> None:
     """Nobody is asked."""
-    assert lag.seconds(TOPOLOGY, None) == {}
+    assert lag.replica_lag(TOPOLOGY, None) == {}
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [({"pg2": 1.25}, 1.25), ({}, None)])

@@ -36,9 +36,9 @@ def entry(message: str, **other: object) -> dict[str, Any]:
     return {**LINE, "message": message, **other}
 
 
-def act(message: str, **other: object) -> trail.Act:
+def act(message: str, **other: object) -> trail.Event:
     """Return the act that a line tells."""
-    found = trail.act_of("pg2", entry(message, **other))
+    found = trail.parse_event("pg2", entry(message, **other))
     assert found
     return found
 
@@ -77,12 +77,12 @@ def test_refusal_is_an_act(state: str) -> None:
 )
 def test_other_line_is_none(other: dict[str, str]) -> None:
     """Forged, repeated, or about something else."""
-    assert trail.act_of("pg1", entry(READ.format("SELECT 1", "<none>"), **other)) is None
+    assert trail.parse_event("pg1", entry(READ.format("SELECT 1", "<none>"), **other)) is None
 
 
 def test_pgaudit_s_own_errors_are_no_acts() -> None:
     """Nobody did « pgaudit stack is not empty »."""
-    assert trail.act_of("pg1", entry("pgaudit stack is not empty")) is None
+    assert trail.parse_event("pg1", entry("pgaudit stack is not empty")) is None
 
 
 def test_shown_act_drives_no_terminal() -> None:
@@ -120,20 +120,20 @@ def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168)])
 def test_since_so_long_ago(text: str, hours: int) -> None:
     """In French letters."""
-    found = datetime.now(UTC) - trail.since(text)
+    found = datetime.now(UTC) - trail.parse_since(text)
 
     assert abs(found - timedelta(hours=hours)) < timedelta(seconds=5)
 
 
 def test_since_a_date() -> None:
     """In the operator's own time zone."""
-    assert trail.since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
+    assert trail.parse_since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
 
 
 def test_since_is_explained() -> None:
     """Rather than guessed."""
     with pytest.raises(CitadelleError, match="attendu 24h, 7j"):
-        trail.since("hier")
+        trail.parse_since("hier")
 
 
 @pytest.mark.usefixtures("image")
@@ -192,7 +192,7 @@ def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
 )
 def test_writers(node: str, names: list[str]) -> None:
     """What PostgreSQL says is kept beside it."""
-    assert show.writers(node) == names
+    assert show.log_containers(node) == names
 
 
 def test_operator_is_that_of_the_login() -> None:
@@ -207,7 +207,7 @@ def test_operator_is_that_of_the_login() -> None:
     ]
     stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
 
-    signed, other = trail._acts("pg1", stream)
+    signed, other = trail._events("pg1", stream)
 
     assert (signed.operator, other.operator) == ("al@poste", "")
     assert "[local] exploitant:al@poste : lecture" in str(signed)

@@ -110,7 +110,7 @@ def test_authority_too_short_for_a_certificate_still_signs(home: Home) -> None:
     assert {item.plane for item in found} == {*PLANES}
     assert [item for item in found if item.name == "ca"] == []
     assert pki.ensure(factory.cluster(home), later) == []
-    told = pki.ageing(factory.cluster(home), later)
+    told = pki.renewal_warnings(factory.cluster(home), later)
     assert len(told) == len(PLANES)
     assert "invoke rotate --authority rest" in " ".join(told)
 

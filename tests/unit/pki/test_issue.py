@@ -12,7 +12,7 @@ from cryptography.x509 import verification as v
 
 from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.model.topology.certificate_specs import PLANES, Certificate
+from citadelle.model.topology.certificate_specs import PLANES, CertificateSpec
 from citadelle.pki import policy
 from citadelle.pki import store as pki_store
 from tests.unit import factory
@@ -22,7 +22,7 @@ SERVERS = [c for c in ALL if c.server]
 CLIENTS = [c for c in ALL if c.client]
 
 
-def every(*specs: Certificate) -> pytest.MarkDecorator:
+def every(*specs: CertificateSpec) -> pytest.MarkDecorator:
     """Run a test for each of these certificates."""
     return pytest.mark.parametrize("spec", specs, ids=label)
 
@@ -57,7 +57,7 @@ def test_authority_is_named_after_cluster_and_plane(issued: Home, plane: str) ->
 
 
 @every(*SERVERS)
-def test_server_is_verified_under_each_of_its_names(issued: Home, spec: Certificate) -> None:
+def test_server_is_verified_under_each_of_its_names(issued: Home, spec: CertificateSpec) -> None:
     """A path validator that is not ours accepts the chain, for DNS names and addresses."""
     store = v.Store([stored(issued, spec.plane, "ca")])
     subjects: list[x509.DNSName | x509.IPAddress] = [x509.DNSName(name) for name in spec.dns]
@@ -68,7 +68,7 @@ def test_server_is_verified_under_each_of_its_names(issued: Home, spec: Certific
 
 
 @every(*CLIENTS)
-def test_client_is_verified_by_its_plane(issued: Home, spec: Certificate) -> None:
+def test_client_is_verified_by_its_plane(issued: Home, spec: CertificateSpec) -> None:
     """A path validator that is not ours accepts the chain, without subject as with one."""
     store = v.Store([stored(issued, spec.plane, "ca")])
     verifier = v.PolicyBuilder().store(store).time(NOW).build_client_verifier()
@@ -77,7 +77,7 @@ def test_client_is_verified_by_its_plane(issued: Home, spec: Certificate) -> Non
 
 
 @every(*CLIENTS)
-def test_client_is_refused_by_every_other_plane(issued: Home, spec: Certificate) -> None:
+def test_client_is_refused_by_every_other_plane(issued: Home, spec: CertificateSpec) -> None:
     """A stolen certificate opens the doors of its plane, no other."""
     others = v.Store([stored(issued, plane, "ca") for plane in PLANES if plane != spec.plane])
     verifier = v.PolicyBuilder().store(others).time(NOW).build_client_verifier()
@@ -88,7 +88,7 @@ def test_client_is_refused_by_every_other_plane(issued: Home, spec: Certificate)
 
 @every(*ALL)
 def test_certificate_has_exactly_the_usages_of_the_inventory(
-    issued: Home, spec: Certificate
+    issued: Home, spec: CertificateSpec
 ) -> None:
     """A client's certificate cannot impersonate a server, nor the other way round."""
     wanted = (("serveur",) if spec.server else ()) + (("client",) if spec.client else ())
@@ -97,13 +97,13 @@ def test_certificate_has_exactly_the_usages_of_the_inventory(
 
 
 @every(*(c for c in ALL if c.plane.startswith("dcs-")))
-def test_dcs_certificate_has_no_subject(issued: Home, spec: Certificate) -> None:
+def test_dcs_certificate_has_no_subject(issued: Home, spec: CertificateSpec) -> None:
     """Etcd takes a client's CN for a login without password."""
     assert list(stored(issued, spec.plane, spec.name).subject) == []
 
 
 @every(*ALL)
-def test_names_are_critical_only_without_subject(issued: Home, spec: Certificate) -> None:
+def test_names_are_critical_only_without_subject(issued: Home, spec: CertificateSpec) -> None:
     """RFC 5280, 4.2.1.6."""
     certificate = stored(issued, spec.plane, spec.name)
     found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -112,7 +112,7 @@ def test_names_are_critical_only_without_subject(issued: Home, spec: Certificate
 
 
 @every(*ALL)
-def test_certificate_names_the_key_of_its_authority(issued: Home, spec: Certificate) -> None:
+def test_certificate_names_the_key_of_its_authority(issued: Home, spec: CertificateSpec) -> None:
     """OpenSSL refuses an issuer whose key identifier differs (RFC 5280, 4.2.1.1)."""
     authority, leaf = stored(issued, spec.plane, "ca"), stored(issued, spec.plane, spec.name)
     own = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
@@ -158,7 +158,7 @@ def test_serial_already_on_disk_is_not_reused(home: Home, monkeypatch: pytest.Mo
 
 
 @every(*ALL)
-def test_key_is_for_its_owner_only(issued: Home, spec: Certificate) -> None:
+def test_key_is_for_its_owner_only(issued: Home, spec: CertificateSpec) -> None:
     """Nobody else on the operator's machine reads a key."""
     assert (issued.pki / spec.plane / f"{spec.name}.key").stat().st_mode & 0o777 == 0o600
 
@@ -198,7 +198,7 @@ PUBLISHED = {c for c in ALL if c.plane in ("server", "admin") and "localhost" in
     ],
 )
 def test_change_of_env_reissues_only_what_it_affects(
-    home: Home, variable: str, value: str, affected: set[Certificate]
+    home: Home, variable: str, value: str, affected: set[CertificateSpec]
 ) -> None:
     """The rest keeps its bytes: no needless restart."""
     before = contents(home)

@@ -57,7 +57,7 @@ def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject:
     lab.cluster = factory.cluster(lab.cluster.home)
     pki.ensure(lab.cluster)
     for plane in PLANES:
-        service.want(lab.cluster, Folder(lab.cluster.home, plane), {})
+        service.set_wanted(lab.cluster, Folder(lab.cluster.home, plane), {})
 
     assert_links_hold(lab, states + steps(lab))
     assert "" not in lab.site_refusals()
@@ -138,10 +138,12 @@ def test_end_is_told_and_nothing_is_overwritten(lab: Lab, leaves: bool) -> None:
     wanted = Folder(lab.cluster.home, "server").file("wanted")
     before, end = wanted.read_bytes(), datetime.now(UTC) + timedelta(days=365)
 
-    assert pki.ageing(lab.cluster) == []
-    assert "certs.request" in pki.ageing(lab.cluster, end - timedelta(days=29))[0]
+    assert pki.renewal_warnings(lab.cluster) == []
+    assert "certs.request" in pki.renewal_warnings(lab.cluster, end - timedelta(days=29))[0]
     assert b"plane: site-server" in lab.files("watch1")["certificats.yml"]
-    assert pki.ends(lab.cluster)["site-server"] == pytest.approx(end.timestamp(), abs=3600)
+    assert pki.expiry_timestamps(lab.cluster)["site-server"] == pytest.approx(
+        end.timestamp(), abs=3600
+    )
     pki.ensure(lab.cluster, later := end + timedelta(days=1))
     assert wanted.read_bytes() == before
     if leaves:
@@ -167,7 +169,7 @@ def test_certificate_put_by_hand_stays(lab: Lab) -> None:
     put = [Path(shutil.copy(one, own / f"pg1{one.suffix}")) for one in made]
 
     assert pki.ensure(lab.cluster) == []
-    assert "pg1.crt vient d'une autre autorité" in pki.ageing(lab.cluster)[0]
+    assert "pg1.crt vient d'une autre autorité" in pki.renewal_warnings(lab.cluster)[0]
     for command in (pki.renew, pki.require, lambda c: overlap.announce(c, "server")):
         with pytest.raises(CitadelleError, match=r"certs\.request"):
             command(lab.cluster)

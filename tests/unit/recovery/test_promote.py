@@ -27,7 +27,7 @@ def known() -> Takeover:
 
 def stopped(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:
     """Have the engine say when the lost site ended."""
-    monkeypatch.setattr(assessment, "stopped", lambda _topology, _nodes: end)
+    monkeypatch.setattr(assessment, "stop_time", lambda _topology, _nodes: end)
 
 
 @pytest.mark.parametrize(("end", "expected"), [(NOON, False), (LATER, True), (None, True)])
@@ -50,7 +50,7 @@ def test_what_was_foreseen_grows_until_the_stop(
     stopped(monkeypatch, end)
     found = known()
     for _ in range(2):
-        promote._extend(TOPOLOGY, found)
+        promote._extend_loss(TOPOLOGY, found)
 
     assert found.foreseen.count(said) == 1
     assert found.until is not None
@@ -66,11 +66,11 @@ def test_new_quorum_is_noted_before_it_is_made(
     def fail(*_: object) -> None:
         raise CitadelleError("tué")
 
-    monkeypatch.setattr(quorum, "alone", lambda *_: False)
-    monkeypatch.setattr(assessment, "lost_nodes", lambda *_: ())
+    monkeypatch.setattr(quorum, "is_sole_member", lambda *_: False)
+    monkeypatch.setattr(assessment, "probe_lost_site", lambda *_: ())
     monkeypatch.setattr(quorum, "recreate", fail)
     with pytest.raises(CitadelleError, match="tué"):
-        promote._quorum(factory.cluster(home), known(), "etcd3")
+        promote._recreate_quorum(factory.cluster(home), known(), "etcd3")
 
     found = dr_state.load(home)
     assert found is not None

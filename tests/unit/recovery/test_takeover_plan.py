@@ -9,20 +9,20 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.recovery.dr import takeover_plan
-from citadelle.recovery.dr.assessment import Assessment, LostNode, Remote
-from citadelle.recovery.dr.data_loss import Received
-from citadelle.recovery.dr.quorum import Past
+from citadelle.recovery.dr.assessment import Assessment, Candidate, LostNode
+from citadelle.recovery.dr.data_loss import ReplicaProgress
+from citadelle.recovery.dr.quorum import MemberState
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
 NOON = datetime(2026, 11, 28, 12, tzinfo=UTC)
 BOTH = frozenset({"root", "patroni"})
-PAST = Past(("etcd3",), BOTH, BOTH, open_to_all=False, leader="pg1", optime=1200)
-REMOTE = Remote("pg3", "replica", 2, Received(1000, 1000, NOON))
+PAST = MemberState(("etcd3",), BOTH, BOTH, open_to_all=False, leader="pg1", optime=1200)
+REMOTE = Candidate("pg3", "replica", 2, ReplicaProgress(1000, 1000, NOON))
 DEAD = tuple(LostNode(name, {name: "exited"}, "") for name in ("etcd1", "etcd2", "pg1", "pg2"))
 
 
-def sight(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
+def assessment(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
     """Return what is seen when the preferred site is gone, but for ``changes``."""
     usual: dict[str, Any] = {"at": NOON + timedelta(seconds=9), "lost": DEAD, "remote": REMOTE}
     usual |= {"quorum": (), "past": PAST, "past_problem": "", "stopped": NOON}
@@ -31,14 +31,14 @@ def sight(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
 
 def judged(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Sight
     """Return the plan for such a sight."""
-    return takeover_plan.plan(TOPOLOGY, "pg3", sight(**changes))
+    return takeover_plan.plan(TOPOLOGY, "pg3", assessment(**changes))
 
 
 def test_a_lost_site() -> None:
     """Nothing forbids it; the sentence says what the operator takes upon himself."""
     found = judged()
 
-    assert (found.wrong, found.living) == ([], [])
+    assert (found.blockers, found.living) == ([], [])
     assert found.sentence == "promouvoir pg3, dc1 est perdu"
 
 
@@ -66,31 +66,40 @@ def test_a_living_site(changes: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(
     "changes",
-    [{"past": None}, {"remote": Remote("pg3", "replica", 2, Received(None, None, None))}],
+    [{"past": None}, {"remote": Candidate("pg3", "replica", 2, ReplicaProgress(None, None, None))}],
     ids=["etcd", "PostgreSQL"],
 )
 def test_an_unknown_lag(changes: dict[str, Any]) -> None:
     """It may be promoted all the same, but in so many words."""
     found = judged(**changes)
 
-    assert found.wrong == []
+    assert found.blockers == []
     assert "perte inconnue" in found.sentence
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"remote": Remote("pg3", "?", 0, Received(None, None, None), "muet")}, "ne répond pas"),
-        ({"remote": Remote("pg3", "primary", 2, Received(None, None, None))}, "déjà le primaire"),
+        (
+            {"remote": Candidate("pg3", "?", 0, ReplicaProgress(None, None, None), "muet")},
+            "ne répond pas",
+        ),
+        (
+            {"remote": Candidate("pg3", "primary", 2, ReplicaProgress(None, None, None))},
+            "déjà le primaire",
+        ),
         ({"past": None, "past_problem": "etcd3 : WAL illisible"}, "WAL illisible"),
-        ({"past": Past(("etcd3",), BOTH, BOTH, True, "", None)}, "authentification"),
-        ({"past": Past(("etcd3",), frozenset(), BOTH, False, "", None)}, "patroni, root"),
-        ({"past": Past(("etcd1", "etcd3"), BOTH, BOTH, False, "", None)}, "membres du quorum"),
+        ({"past": MemberState(("etcd3",), BOTH, BOTH, True, "", None)}, "authentification"),
+        ({"past": MemberState(("etcd3",), frozenset(), BOTH, False, "", None)}, "patroni, root"),
+        (
+            {"past": MemberState(("etcd1", "etcd3"), BOTH, BOTH, False, "", None)},
+            "membres du quorum",
+        ),
     ],
 )
 def test_what_cannot_be_overridden(changes: dict[str, Any], said: str) -> None:
     """The remote could not serve."""
-    assert said in " ".join(judged(**changes).wrong)
+    assert said in " ".join(judged(**changes).blockers)
 
 
 @pytest.mark.parametrize(

@@ -21,13 +21,13 @@ from citadelle.lab.faults.fault import Fault
 FAULTS: tuple[Fault, ...] = (
     *planned.FAULTS,
     *processes.FAULTS,
-    *pods.FAULTS,
+    *pods.POD_FAULTS,
     *network.FAULTS,
     *etcd.FAULTS,
     *proxies.FAULTS,
     *storage.FAULTS,
     *stalls.FAULTS,
-    *replicas.FAULTS,
+    *replicas.REPLICA_FAULTS,
     *pressure.FAULTS,
     *drills.FAULTS,
 )

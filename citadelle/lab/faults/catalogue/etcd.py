@@ -7,7 +7,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients.etcd import Etcd
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.containers import pod
-from citadelle.lab.faults.fault import SUCCESSION_SECONDS, Fault, FaultContext
+from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.cluster import Cluster
 
@@ -48,11 +48,11 @@ def rejoin(context: FaultContext) -> None:
         # Ask the other members, because a learner does not answer membership requests.
         others = [other for other in context.cluster.etcd if other not in context.wiped]
         if etcd_member.has_data(context.cluster, node):
-            etcd_member.start_as(context.cluster, node, "new", context.cluster.etcd)
+            etcd_member.set_initial_cluster(context.cluster, node, "new", context.cluster.etcd)
             containers.revive(context)
             if not _is_learner(context.cluster, node):
                 continue
-        etcd_member.replace(context.cluster, node, etcd_member.root(context.cluster, others))
+        etcd_member.replace(context.cluster, node, etcd_member.root_client(context.cluster, others))
 
 
 def _is_learner(cluster: Cluster, node: str) -> bool:
@@ -86,7 +86,7 @@ FAULTS = (
         inject=_kill_both,
         restore=containers.revive,
         expectation="Comme le pod tué, une fois qu'etcd s'est donné un autre leader.",
-        hold_seconds=SUCCESSION_SECONDS + ELECTION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS + ELECTION_SECONDS,
         max_gap_seconds=BOTH_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from citadelle.lab.faults import cuts
-from citadelle.lab.faults.fault import SILENT_GAP_SECONDS, SUCCESSION_SECONDS, Fault, FaultContext
+from citadelle.lab.faults.fault import (
+    FAILOVER_HOLD_SECONDS,
+    SILENT_GAP_SECONDS,
+    Fault,
+    FaultContext,
+)
 
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
@@ -38,7 +43,7 @@ FAULTS = (
         inject=_isolate,
         restore=cuts.heal,
         expectation="L'ancien primaire n'acquitte plus rien ; le réplica lui succède.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         promotes=True,
         succeeded=True,
@@ -51,7 +56,7 @@ FAULTS = (
         inject=_from_etcd,
         restore=cuts.heal,
         expectation="Il se rétrograde de lui-même ; le réplica lui succède alors.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         # Cut in the middle of a round, Patroni waits `retry_timeout` twice before it stops
         # PostgreSQL: the lease may then end before the standby takes the lock.
         leased=True,

@@ -20,8 +20,8 @@ def _switch_over(context: FaultContext) -> None:
 
 
 def _roll(context: FaultContext) -> None:
-    executor.run(roll := OperationContext(context.cluster), Scope(force=True))
-    context.notes += roll.notes
+    executor.run(operation := OperationContext(context.cluster), Scope(force=True))
+    context.notes += operation.notes
 
 
 FAULTS = (

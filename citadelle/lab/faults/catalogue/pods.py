@@ -5,9 +5,9 @@ from __future__ import annotations
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.containers import pod
 from citadelle.lab.faults.fault import (
+    FAILOVER_HOLD_SECONDS,
     KILLED_GAP_SECONDS,
     SILENT_GAP_SECONDS,
-    SUCCESSION_SECONDS,
     Fault,
     FaultContext,
 )
@@ -30,7 +30,7 @@ def _kill(context: FaultContext) -> None:
 def _kill_unwatched(context: FaultContext) -> None:
     context.touched.add(context.standby)
     context.frozen.add(context.standby)
-    processes.freeze_succession(context.container(context.standby))
+    processes.freeze_failover_agent(context.container(context.standby))
     _kill(context)
 
 
@@ -40,7 +40,7 @@ def _stop(context: FaultContext) -> None:
         containers.stop(context, name)
 
 
-FAULTS = (
+POD_FAULTS = (
     Fault(
         name="pod-gele",
         title="Pod du primaire figé, puis réveillé",
@@ -48,7 +48,7 @@ FAULTS = (
         inject=_pause,
         restore=containers.revive,
         expectation="Un seul primaire : l'ancien, réveillé, ne peut rien acquitter.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,
@@ -61,7 +61,7 @@ FAULTS = (
         inject=_kill,
         restore=containers.revive,
         expectation="Le réplica synchrone lui succède aussitôt.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=KILLED_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,
@@ -74,7 +74,7 @@ FAULTS = (
         inject=_kill_unwatched,
         restore=containers.revive,
         expectation="Le bail décide, comme sans agent de failover.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         leased=True,
         max_gap_seconds=LEASE_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,

@@ -36,7 +36,7 @@ def _saturate(context: FaultContext, containers: int = LOOPS, each: int = 1) -> 
         )
 
 
-def calm(context: FaultContext) -> None:
+def stop_busy_loops(context: FaultContext) -> None:
     """End every busy loop."""
     engine.containers.remove(*engine.names("container", cluster=context.cluster.name, chaos="loop"))
 
@@ -78,7 +78,7 @@ FAULTS = (
         title="Processeurs saturés",
         what="Deux boucles sans fin par cœur, à côté du cluster.",
         inject=_saturate,
-        restore=calm,
+        restore=stop_busy_loops,
         expectation="Pas de bascule : tout ralentit, le primaire reste.",
         hold_seconds=HOLD_SECONDS,
         promotes=False,
@@ -89,7 +89,7 @@ FAULTS = (
         title="Processeurs affamés",
         what="Dix-huit boucles sans fin par cœur, dans six conteneurs par cœur.",
         inject=lambda context: _saturate(context, containers=6, each=3),
-        restore=calm,
+        restore=stop_busy_loops,
         expectation="Pas de bascule, aucune session coupée.",
         hold_seconds=HOLD_SECONDS,
         max_pooled_errors=0,

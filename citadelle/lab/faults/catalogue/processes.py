@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.fault import (
+    FAILOVER_HOLD_SECONDS,
     KILLED_GAP_SECONDS,
     SILENT_GAP_SECONDS,
-    SUCCESSION_SECONDS,
     Fault,
     FaultContext,
 )
@@ -66,7 +66,7 @@ FAULTS = (
         inject=_orphan_postgres,
         restore=containers.revive,
         expectation="Le réplica lui succède ; l'orphelin n'acquitte plus rien.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=KILLED_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,
@@ -81,7 +81,7 @@ FAULTS = (
         restore=containers.revive,
         expectation="Le réplica lui succède ; au réveil, l'ancien passe par pg_rewind.",
         # PostgreSQL still commits, so the failover agent waits as for an overloaded one.
-        hold_seconds=2 * SUCCESSION_SECONDS,
+        hold_seconds=2 * FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,

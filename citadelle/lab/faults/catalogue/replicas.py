@@ -41,7 +41,7 @@ def _lose_wal(context: FaultContext) -> None:
 
 def _damage(context: FaultContext) -> None:
     containers.kill(context, context.standby)
-    data_volumes.within(
+    data_volumes.run_on_node(
         context.cluster, context.standby, f"rm {data_volumes.PGDATA}/global/pg_control"
     )
 
@@ -52,7 +52,7 @@ def _kill_after_load(context: FaultContext) -> None:
 
 
 # Patroni alone would leave these replicas stuck for ever.
-FAULTS = (
+REPLICA_FAULTS = (
     Fault(
         name="wal-recycle",
         title="WAL d'un réplica absent recyclé",

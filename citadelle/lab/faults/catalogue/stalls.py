@@ -5,7 +5,7 @@ from __future__ import annotations
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import REBUILD_SECONDS, SUCCESSION_SECONDS, Fault, FaultContext
+from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, REBUILD_SECONDS, Fault, FaultContext
 from citadelle.machines.data_volumes import PGDATA
 
 STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
@@ -123,7 +123,7 @@ FAULTS = (
         inject=_kill_behind_reader,
         restore=containers.revive,
         expectation="Le rapport est arrêté ; la promotion ne l'attend pas.",
-        hold_seconds=SUCCESSION_SECONDS,
+        hold_seconds=FAILOVER_HOLD_SECONDS,
         deadline_seconds=REBUILD_SECONDS,
         max_gap_seconds=3,
         promotes=True,

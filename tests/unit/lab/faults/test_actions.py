@@ -146,7 +146,7 @@ def test_mending_goes_on_past_a_failure(
     engine = chaos_lab.Engine(**stopped).install(monkeypatch)
     engine.refused = (CLUSTER.topology.container("etcd1"),)
     engine.said = {etcd_member.WAL: "0.wal", "qdisc": "[]"}
-    problems = cleanup.everything(CLUSTER)
+    problems = cleanup.undo_all(CLUSTER)
 
     assert problems
     assert {name for verb, name in engine.verbs() if verb == "start"} == set(ORDER)

@@ -116,18 +116,18 @@ def test_unknown_name() -> None:
 
 def test_chosen_faults() -> None:
     """A list, all of them, or the short set by default."""
-    assert [f.name for f in command.chosen(" pod-tue, postgres-tue", everything=False)] == [
+    assert [f.name for f in command.select_faults(" pod-tue, postgres-tue", everything=False)] == [
         "postgres-tue",
         "pod-tue",
     ]
-    assert command.chosen("", everything=True) == FAULTS
-    assert {f.name for f in command.chosen("", everything=False)} == set(SHORT)
+    assert command.select_faults("", everything=True) == FAULTS
+    assert {f.name for f in command.select_faults("", everything=False)} == set(SHORT)
 
 
 def test_one_choice_at_a_time() -> None:
     """Two contradict each other."""
     with pytest.raises(CitadelleError, match="pas les deux"):
-        command.chosen("pod-tue", everything=True)
+        command.select_faults("pod-tue", everything=True)
 
 
 @pytest.mark.parametrize(("runs", "hold"), [(0, None), (1, 0.0), (1, -3.0)])

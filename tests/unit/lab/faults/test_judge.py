@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from citadelle.lab.faults.judge import EXAMPLES, Answer, Judge, Sample
+from citadelle.lab.faults.judge import EXAMPLES, Answer, Sample, SplitBrainDetector
 
 
 def ack(node: str, timeline: int, started: float, ended: float) -> Sample:
@@ -14,9 +14,9 @@ def ack(node: str, timeline: int, started: float, ended: float) -> Sample:
     return Sample(node, started, ended, Answer.ACKNOWLEDGED, node, timeline)
 
 
-def judged(*samples: Sample) -> Judge:
+def judged(*samples: Sample) -> SplitBrainDetector:
     """Return the judge after these samples."""
-    judge = Judge()
+    judge = SplitBrainDetector()
     for sample in samples:
         judge.add(sample)
     return judge

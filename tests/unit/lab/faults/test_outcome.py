@@ -12,7 +12,7 @@ from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.judge import Answer
 from citadelle.lab.faults.outcome import EndpointStats, ProbeStats
-from citadelle.lab.faults.summary import lines
+from citadelle.lab.faults.summary import summarise
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET, SEEN
 
@@ -86,7 +86,7 @@ def test_primary_without_etcd_is_replaced_either_way(seconds: float | None) -> N
 def test_no_effect_in_one_run_of_many() -> None:
     """The median of the others does not provoke it."""
     runs = [chaos_lab.outcome(fault=PROMOTES, watch=w) for w in (PROMOTED, SEEN, PROMOTED)]
-    (line,) = lines(runs)
+    (line,) = summarise(runs)
 
     assert line.problems == ("essai 2 : la panne n'a pas eu lieu : aucun primaire n'a été promu",)
     assert not report.survived(runs)
@@ -153,14 +153,14 @@ def test_from_a_load_that_wrote_nothing() -> None:
 def test_a_load_without_a_write_in_one_run_of_many() -> None:
     """The medians of the others do not hide it."""
     runs = [chaos_lab.outcome(fault=TARGET), chaos_lab.outcome(fault=TARGET, pooled=NOTHING)]
-    (line,) = lines(runs)
+    (line,) = summarise(runs)
 
     assert line.problems == ("essai 2 : aucune écriture acquittée (pooler) : rien à perdre",)
 
 
 def test_medians() -> None:
     """Of the gap, and the worst beside it: one slow run in five is no miss."""
-    (line,) = lines(gaps(1.0, 1.5, 2.0, 2.5, 30.0))
+    (line,) = summarise(gaps(1.0, 1.5, 2.0, 2.5, 30.0))
 
     assert (line.runs, line.gap, line.worst_gap, line.pooled_errors) == (5, 2.0, 30.0, 2)
     assert line.problems == ()
@@ -168,7 +168,7 @@ def test_medians() -> None:
 
 def test_a_median_beyond_the_target() -> None:
     """It is said once, for all runs."""
-    (line,) = lines(gaps(1.0, 5.0, 6.0))
+    (line,) = summarise(gaps(1.0, 5.0, 6.0))
 
     assert line.problems == ("5,0 s sans écriture (cible : 4 s)",)
 
@@ -176,7 +176,7 @@ def test_a_median_beyond_the_target() -> None:
 def test_a_loss_in_one_run_of_many() -> None:
     """No median excuses it."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(pooled=replace(QUIET, lost=1))]
-    (line,) = lines(runs)
+    (line,) = summarise(runs)
 
     assert line.problems == ("essai 2 : 1 écriture acquittée perdue (pooler)",)
     assert line.lost == 1

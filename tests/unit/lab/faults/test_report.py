@@ -13,7 +13,7 @@ import pytest
 
 from citadelle.lab.faults import command, outcome, report, watch
 from citadelle.lab.faults.outcome import ProbeStats
-from citadelle.lab.faults.summary import headlines, lines
+from citadelle.lab.faults.summary import headlines, summarise
 from citadelle.lab.report import chart
 from citadelle.model.topology import Topology
 from tests.unit import chaos_lab, factory
@@ -93,7 +93,7 @@ HEADLINES = {
 def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Path) -> None:
     """What was not compared, or not seen, is not said to be right; another run is no help."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(**changes)]
-    shown = headlines(lines(runs))
+    shown = headlines(summarise(runs))
     page = report.write(CLUSTER.topology, runs, tmp_path).read_text()
 
     assert tuple(headline.text for headline in shown) == texts
@@ -113,7 +113,7 @@ def test_cells_of_what_is_not_known(tmp_path: Path) -> None:
     page = report.write(CLUSTER.topology, [unknown], tmp_path).read_text()
 
     assert len(re.findall(r'<td class="n ko"[^>]*>\?', page)) == 3
-    assert list(report.table(lines([unknown])).columns[1].cells) == ["?"]
+    assert list(report.table(summarise([unknown])).columns[1].cells) == ["?"]
 
 
 def test_page_escapes_what_it_shows(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from citadelle.base import progress, signals
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, run
 from citadelle.lab.faults.fault import FaultContext
-from citadelle.lab.faults.judge import Answer, Judge, Sample
+from citadelle.lab.faults.judge import Answer, Sample, SplitBrainDetector
 from tests.unit import chaos_lab, factory
 from tests.unit.chaos_lab import Lab
 
@@ -61,7 +61,7 @@ def test_no_acknowledged_write_before_provokes_nothing(monkeypatch: pytest.Monke
     """A watcher that sees nothing at rest would see nothing during the fault."""
     monkeypatch.setattr(run, "BASELINE_SECONDS", 0.01)
     lab = Lab([])
-    monkeypatch.setattr(lab, "watching", lambda: nullcontext(Judge()))
+    monkeypatch.setattr(lab, "watching", lambda: nullcontext(SplitBrainDetector()))
     fault = chaos_lab.fault(inject=lab.note("panne"))
 
     with pytest.raises(CitadelleError, match="Veilleur"):
@@ -108,7 +108,7 @@ def test_restored_when_the_injection_fails() -> None:
 def test_restored_when_the_wait_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever ends the time that the fault is held."""
     lab = Lab([])
-    monkeypatch.setattr(run, "let_pass", raising_pass)
+    monkeypatch.setattr(run, "wait_for_seconds", raising_pass)
     fault = chaos_lab.fault(inject=lab.note("panne"), restore=lab.note("remise"))
 
     with pytest.raises(ZeroDivisionError):
@@ -147,7 +147,7 @@ def test_restore_is_not_interrupted(number: signal.Signals) -> None:
 
 def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPatch) -> None:
     """The last resort looks everywhere; what it cannot do is told."""
-    monkeypatch.setattr(cleanup, "everything", lambda _cluster: ["pg1 : absent"])
+    monkeypatch.setattr(cleanup, "undo_all", lambda _cluster: ["pg1 : absent"])
     lab = Lab([])
     fault = chaos_lab.fault(restore=raising(CitadelleError("pg1 ne repart pas")))
     found = run.once(fault, chaos_lab.context(), lab.tools())
@@ -211,7 +211,9 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
     lab = Lab([])
     refused = lab.seen(Sample("pg1", 0, 0.1, Answer.REFUSED))
     silent = lab.seen(Sample("pg1", 0, 0.1, Answer.SILENT))
-    monkeypatch.setattr(run, "let_pass", lambda _s, what: silent() if "Panne" in what else None)
+    monkeypatch.setattr(
+        run, "wait_for_seconds", lambda _s, what: silent() if "Panne" in what else None
+    )
     fault = chaos_lab.fault(inject=refused, restore=refused)
     found = run.once(fault, chaos_lab.context(), lab.tools())
 

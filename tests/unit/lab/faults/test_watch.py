@@ -11,7 +11,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import watch
 from citadelle.lab.faults.judge import Answer, Sample
-from citadelle.lab.faults.watch import Place, Probe
+from citadelle.lab.faults.watch import Probe, ProbeTarget
 from citadelle.lab.load import session
 from citadelle.lab.load.session import AnswerTimeout
 from citadelle.model.cluster import Cluster
@@ -58,8 +58,8 @@ def probe(server: Server | psycopg.Error, monkeypatch: pytest.MonkeyPatch, **pla
                 raise server
             return server
 
-    monkeypatch.setattr(session, "patient", lambda _expired: Connections)
-    return Probe(Place("haproxy1", {}, **place), {ADDRESS: "pg2"})
+    monkeypatch.setattr(session, "with_timeout", lambda _expired: Connections)
+    return Probe(ProbeTarget("haproxy1", {}, **place), {ADDRESS: "pg2"})
 
 
 def test_an_acknowledgement_names_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,13 +119,13 @@ def test_a_server_keeps_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def places(ready: Cluster) -> dict[str, Place]:
+def places(ready: Cluster) -> dict[str, ProbeTarget]:
     """Return every place of factory's cluster."""
-    return {place.name: place for place in watch.places(ready)}
+    return {place.name: place for place in watch.probe_targets(ready)}
 
 
 @pytest.mark.parametrize("node", PG)
-def test_each_postgresql_is_asked_itself(node: str, places: dict[str, Place]) -> None:
+def test_each_postgresql_is_asked_itself(node: str, places: dict[str, ProbeTarget]) -> None:
     """At its own address, past HAProxy; its name is still verified."""
     found = places[node].parameters
 
@@ -134,7 +134,7 @@ def test_each_postgresql_is_asked_itself(node: str, places: dict[str, Place]) ->
 
 
 @pytest.mark.parametrize("node", HAPROXY)
-def test_each_load_balancer_is_asked(node: str, places: dict[str, Place]) -> None:
+def test_each_load_balancer_is_asked(node: str, places: dict[str, ProbeTarget]) -> None:
     """One at a time: libpq would hide the one that does not answer behind the other."""
     found = places[node].parameters
 
@@ -158,7 +158,7 @@ def test_the_watcher_stops() -> None:
                 stop.set()
             return Sample("pg1", 0.0, 0.0, Answer.REFUSED)
 
-    watch.repeat(Quick(Place("pg1", {}), {}), samples.append, stop)
+    watch.repeat(Quick(ProbeTarget("pg1", {}), {}), samples.append, stop)
 
     assert len(samples) == 3
 
@@ -174,12 +174,12 @@ def test_a_watcher_that_died_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
             raise ValueError("timeline illisible")
 
     monkeypatch.setattr(watch, "_prepare", lambda *_: None)
-    monkeypatch.setattr(watch, "places", lambda *_: [Place("pg1", {})])
+    monkeypatch.setattr(watch, "probe_targets", lambda *_: [ProbeTarget("pg1", {})])
     monkeypatch.setattr(watch, "Probe", Dead)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
 
     with (
         pytest.raises(CitadelleError, match="timeline illisible"),
-        watch.watching(CLUSTER),
+        watch.probing(CLUSTER),
     ):
         pass

@@ -54,13 +54,13 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     """Replace everything that reaches a cluster, and check that no connection stays open."""
     found = Server()
     monkeypatch.setattr(progress, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(session, "patient", lambda _expired: found)
+    monkeypatch.setattr(session, "with_timeout", lambda _expired: found)
     for name in ("_create_tables", "_spread_checkpoint"):
         monkeypatch.setattr(mixed_workload, name, lambda _: None)
-    monkeypatch.setattr(mixed_verdict, "commits", lambda _: found.commits)
-    monkeypatch.setattr(mixed_verdict, "gaps", lambda _: [])
-    monkeypatch.setattr(mixed_verdict, "replication", lambda _: [])
-    monkeypatch.setattr(mixed_verdict, "archive", lambda *_: [])
+    monkeypatch.setattr(mixed_verdict, "committed_keys", lambda _: found.commits)
+    monkeypatch.setattr(mixed_verdict, "archive_gaps", lambda _: [])
+    monkeypatch.setattr(mixed_verdict, "replication_problems", lambda _: [])
+    monkeypatch.setattr(mixed_verdict, "archive_problems", lambda *_: [])
     yield found
     assert found.closed == found.opened
 

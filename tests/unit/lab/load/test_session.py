@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from citadelle.lab.load import session
-from citadelle.lab.load.session import AnswerTimeout, Connection, PatientConnection
+from citadelle.lab.load.session import AnswerTimeout, Connection, TimeoutConnection
 from tests.unit.stress_lab import LOST
 
 
@@ -24,8 +24,8 @@ def exchange() -> Generator[str, int, str]:
 
 def bounded(expired: bool) -> Generator[str, int, str]:
     """Return the same exchange, on a connection whose patience is at an end or not."""
-    kind = session.patient(lambda _since: expired)
-    instance = cast(Any, PatientConnection._bounded)
+    kind = session.with_timeout(lambda _since: expired)
+    instance = cast(Any, TimeoutConnection._bounded)
     return cast("Generator[str, int, str]", instance(kind, exchange()))
 
 

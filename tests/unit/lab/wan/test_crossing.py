@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.wan import crossing
-from citadelle.lab.wan.crossing import NETWORKS, Crossing
+from citadelle.lab.wan.crossing import NETWORKS, CrossSitePeers
 from citadelle.model.topology import Topology
 from tests.laboratory import NODES
 from tests.unit import factory
@@ -28,7 +28,7 @@ THREE = factory.topology(
 
 def ends(topology: Topology, site: str = "") -> dict[str, set[str]]:
     """Return the peers of each machine at the chosen end."""
-    found = crossing.ends(topology, crossing.sites(topology, site))
+    found = crossing.one_end(topology, crossing.sites(topology, site))
     return {c.node: set(c.peers) for c in found}
 
 
@@ -85,7 +85,7 @@ def test_one_datacentre_has_no_line() -> None:
         crossing.sites(factory.topology(**factory.ONE_SITE))
 
 
-@pytest.mark.parametrize("rules", [crossing.cut, crossing.marked, crossing.classed])
+@pytest.mark.parametrize("rules", [crossing.drop_rules, crossing.mark_rules, crossing.class_rules])
 def test_clients_and_the_host_are_no_peers(rules: object) -> None:
     """No address of `front`, no bridge's own: operators and applications are not slowed."""
     assert callable(rules)
@@ -101,7 +101,7 @@ def test_clients_and_the_host_are_no_peers(rules: object) -> None:
 
 def test_loopback_is_never_slowed() -> None:
     """The gateway speaks to PostgreSQL from the clients' own addresses."""
-    text = crossing.cut(TWO, Crossing("pg3", ("pg1",)), "by=cut site=")
+    text = crossing.drop_rules(TWO, CrossSitePeers("pg3", ("pg1",)), "by=cut site=")
 
     assert text.index('iif "lo" accept') < text.index("ip saddr")
     assert text.index('oif "lo" accept') < text.index("ip daddr")

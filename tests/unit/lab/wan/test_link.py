@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.wan import command
-from citadelle.lab.wan.command import Order
+from citadelle.lab.wan.command import Action
 from citadelle.lab.wan.link import Link, parse
 
 
@@ -71,12 +71,12 @@ def test_words_read_back(link: Link) -> None:
 
 @pytest.mark.parametrize(
     ("flags", "order"),
-    [({}, Order.SHOW), ({"cut": True}, Order.CUT), ({"off": True}, Order.OFF)],
+    [({}, Action.SHOW), ({"cut": True}, Action.CUT), ({"off": True}, Action.OFF)],
 )
-def test_orders(flags: dict[str, bool], order: Order) -> None:
+def test_orders(flags: dict[str, bool], order: Action) -> None:
     """No option: nothing is changed."""
     options = {"cut": False, "off": False} | flags
-    assert command.wanted("", "", "", "", site="", **options) == order
+    assert command.parse_options("", "", "", "", site="", **options) == order
 
 
 @pytest.mark.parametrize(
@@ -86,4 +86,4 @@ def test_orders(flags: dict[str, bool], order: Order) -> None:
 def test_contradictions(latency: str, cut: bool, off: bool, site: str) -> None:
     """Nothing is guessed."""
     with pytest.raises(CitadelleError):
-        command.wanted(latency, "", "", "", cut=cut, off=off, site=site)
+        command.parse_options(latency, "", "", "", cut=cut, off=off, site=site)

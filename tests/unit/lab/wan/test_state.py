@@ -6,53 +6,55 @@ import pytest
 
 from citadelle.clients import namespace
 from citadelle.lab.wan.crossing import TABLE
-from citadelle.lab.wan.state import CUT, LINE, NETEM, Placed, State
+from citadelle.lab.wan.state import CUT, DELAY_LINE, NETEM, Impairment, LinkState
 from tests.laboratory import NODES
 from tests.unit.lab.wan.test_crossing import REMOTE, TWO
 
-SLOW = Placed(LINE, "", "latency=40ms jitter=10ms")
+SLOW = Impairment(DELAY_LINE, "", "latency=40ms jitter=10ms")
 # nft's longest comment (NFTNL_UDATA_COMMENT_MAXLEN).
 LONGEST = 128
 
 
-def state(placed: Placed, *missing: str, lines: frozenset[str] = frozenset(NODES)) -> State:
+def state(placed: Impairment, *missing: str, lines: frozenset[str] = frozenset(NODES)) -> LinkState:
     """Return a state where all machines run and all but these have it in place."""
     seen = {node: None if node in missing else placed for node in NODES}
     if placed.tool == CUT:
         seen = {node: seen[node] if node in REMOTE else None for node in NODES}
-    return State(TWO, seen, lines)
+    return LinkState(TWO, seen, lines)
 
 
 @pytest.mark.parametrize(
-    "placed", [SLOW, Placed(CUT), Placed(CUT, "dc2"), Placed(NETEM, "dc2", "loss=1%")]
+    "placed", [SLOW, Impairment(CUT), Impairment(CUT, "dc2"), Impairment(NETEM, "dc2", "loss=1%")]
 )
-def test_read_back_from_the_comment(placed: Placed) -> None:
+def test_read_back_from_the_comment(placed: Impairment) -> None:
     """As nft prints a table, among others."""
     text = namespace.table(TABLE, [], [], str(placed)).replace("  comment", "\tcomment")
-    assert Placed.read(f"table inet other {{\n}}\n{text}") == placed
+    assert Impairment.read(f"table inet other {{\n}}\n{text}") == placed
 
 
 def test_nothing_of_ours() -> None:
     """Another table's comment is not taken for ours."""
     other = namespace.table("inet other", [], [], str(SLOW))
-    assert Placed.read(other) is None
+    assert Impairment.read(other) is None
 
 
 def test_longest_comment_fits() -> None:
     """Whatever is asked for."""
-    worst = Placed(LINE, "d" * 40, "latency=4999.5ms jitter=4999.5ms loss=99.99% rate=9999999kbit")
+    worst = Impairment(
+        DELAY_LINE, "d" * 40, "latency=4999.5ms jitter=4999.5ms loss=99.99% rate=9999999kbit"
+    )
     assert len(str(worst)) < LONGEST
 
 
 def test_whole() -> None:
     """Nothing to add."""
     assert state(SLOW).problems() == []
-    assert state(Placed(CUT)).problems() == []
+    assert state(Impairment(CUT)).problems() == []
 
 
 def test_nothing_in_place() -> None:
     """No machine is then expected to have anything."""
-    assert State(TWO, dict.fromkeys(NODES), frozenset()).problems() == []
+    assert LinkState(TWO, dict.fromkeys(NODES), frozenset()).problems() == []
 
 
 def test_recreated_machine() -> None:
@@ -62,7 +64,9 @@ def test_recreated_machine() -> None:
 
 def test_cut_is_expected_at_one_end() -> None:
     """A machine of the preferred datacentre has nothing to hold."""
-    assert state(Placed(CUT), "etcd3").problems() == ["etcd3 : rien (recréé ou redémarré depuis)"]
+    assert state(Impairment(CUT), "etcd3").problems() == [
+        "etcd3 : rien (recréé ou redémarré depuis)"
+    ]
 
 
 def test_stopped_machine() -> None:
@@ -70,7 +74,7 @@ def test_stopped_machine() -> None:
     found = state(SLOW)
     seen = {node: placed for node, placed in found.seen.items() if node != "pg3"}
 
-    assert State(TWO, seen, found.lines).problems() == ["pg3 : arrêté"]
+    assert LinkState(TWO, seen, found.lines).problems() == ["pg3 : arrêté"]
 
 
 def test_dead_line_is_told() -> None:
@@ -83,20 +87,20 @@ def test_dead_line_is_told() -> None:
 
 def test_netem_needs_no_line() -> None:
     """The kernel does it."""
-    assert state(Placed(NETEM, "", "loss=1%"), lines=frozenset()).problems() == []
+    assert state(Impairment(NETEM, "", "loss=1%"), lines=frozenset()).problems() == []
 
 
 def test_interrupted_between_two_commands() -> None:
     """Some machines have the old line, some the new one."""
     found = state(SLOW)
-    other = Placed(LINE, "", "latency=80ms")
-    problems = State(TWO, {**found.seen, "pg3": other}, found.lines).problems()
+    other = Impairment(DELAY_LINE, "", "latency=80ms")
+    problems = LinkState(TWO, {**found.seen, "pg3": other}, found.lines).problems()
 
     assert [problem.partition(" :")[0] for problem in problems] == ["pg3"]
 
 
 def test_says_which_tool() -> None:
     """Either netem or the delay line: an operator compares figures."""
-    assert "netem" in Placed(NETEM, "", "loss=1%").title(TWO).partition("noyau n'a")[0]
+    assert "netem" in Impairment(NETEM, "", "loss=1%").title(TWO).partition("noyau n'a")[0]
     assert "NFQUEUE" in SLOW.title(TWO)
-    assert "coupé" in Placed(CUT).title(TWO)
+    assert "coupé" in Impairment(CUT).title(TWO)

@@ -7,10 +7,10 @@ import dataclasses
 import pytest
 
 from citadelle.lab.wan import steady
-from citadelle.lab.wan.steady import Sample, Steady
+from citadelle.lab.wan.steady import Sample, StabilityResult
 from tests.unit import chaos_lab
 
-CALM = Steady(
+CALM = StabilityResult(
     title="remote : latency=80ms",
     remotes=("pg3",),
     elections={"etcd1": 0, "etcd2": 0, "etcd3": 0},
@@ -52,7 +52,7 @@ def test_not_held(changes: dict[str, object], problem: str) -> None:
 
 def test_lags_are_read() -> None:
     """As psql prints them, unaligned."""
-    assert steady.parse("pg2|0|0\npg3|8192|0.161\n") == {"pg2": (0, 0.0), "pg3": (8192, 0.161)}
+    assert steady.parse_lags("pg2|0|0\npg3|8192|0.161\n") == {"pg2": (0, 0.0), "pg3": (8192, 0.161)}
 
 
 def test_first_count_is_no_change() -> None:

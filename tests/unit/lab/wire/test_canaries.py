@@ -10,7 +10,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy.secret_scan import forms
-from citadelle.lab.wire.canaries import PROXY_V2, Canaries, Scanner, signatures
+from citadelle.lab.wire.canaries import PROXY_V2, Canaries, Scanner, proxy_versions
 
 SECRET = b"fictif.S\xc3\xa9cret/1+2 ~3"
 CANARIES = Canaries({"le secret": SECRET, "autre": b"autre-valeur"})
@@ -129,7 +129,7 @@ def test_proxy_header_is_found_across_segments(header: bytes, name: str, cut: in
     scanner.feed(header[cut:])
     scanner.finish()
 
-    assert scanner.proxy == signatures(header) == {name}
+    assert scanner.proxy == proxy_versions(header) == {name}
 
 
 def test_masked_text_keeps_the_label_only() -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from citadelle.lab.wire import packets
 from citadelle.lab.wire.canaries import PROXY_V2, Canaries
-from citadelle.lab.wire.neighbours import Neighbour, Neighbourhood
-from citadelle.lab.wire.packets import Other
+from citadelle.lab.wire.neighbours import NonTcpCounter, NonTcpTraffic
+from citadelle.lab.wire.packets import NonTcpPacket
 from tests.unit import factory, pcaps
 
 TOPOLOGY = factory.topology()
@@ -16,12 +16,12 @@ A, B = (pcaps.address(TOPOLOGY, node, NETWORK) for node in ("haproxy1", "pgbounc
 OUTSIDE = "192.0.2.1"
 
 
-def seen(*frames: bytes) -> list[Neighbour]:
+def seen(*frames: bytes) -> list[NonTcpTraffic]:
     """Return what these frames are counted as."""
-    around = Neighbourhood(TOPOLOGY, NETWORK, Canaries({"le secret": b"valeur-secrete"}))
+    around = NonTcpCounter(TOPOLOGY, NETWORK, Canaries({"le secret": b"valeur-secrete"}))
     for frame in frames:
         packet = packets.decode(0.0, frame)
-        assert isinstance(packet, Other)
+        assert isinstance(packet, NonTcpPacket)
         around.feed(packet)
     return around.rows()
 
@@ -134,7 +134,7 @@ def test_dns_leaves_for_names_only(collector, network, server, allowed):
     """By the network that leads out, to the servers of .env, and back."""
     topology = factory.topology(SYSLOG_ADDRESS=collector, DNS_SERVERS=OUTSIDE)
     asker = str(topology.subnets[network][2])
-    around = Neighbourhood(topology, network, Canaries({"le secret": b"valeur-secrete"}))
+    around = NonTcpCounter(topology, network, Canaries({"le secret": b"valeur-secrete"}))
     for frame in (pcaps.udp(asker, server, 53), pcaps.udp(server, asker, 40000, source_port=53)):
         around.feed(packets.decode(0.0, frame))
 

@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.wire import packets
-from citadelle.lab.wire.packets import Other, Segment
+from citadelle.lab.wire.packets import NonTcpPacket, Segment
 from tests.unit import pcaps
 
 A, B = "10.0.0.1", "10.0.0.2"
@@ -21,10 +21,10 @@ def read(tmp_path: Path, *frames: bytes, magic: bytes = pcaps.MICROSECONDS) -> l
     return list(packets.read(pcaps.write(tmp_path / "c.pcap", list(frames), magic)))
 
 
-def other(frame: bytes) -> Other:
+def other(frame: bytes) -> NonTcpPacket:
     """Return a frame that is not TCP, decoded."""
     found = packets.decode(0.0, frame)
-    assert isinstance(found, Other)
+    assert isinstance(found, NonTcpPacket)
     return found
 
 

@@ -15,7 +15,7 @@ USERS = {name for name, field in FIELDS.items() if field.metadata["kind"] == "us
 def test_every_secret_is_searched() -> None:
     """Each by its variable's name, with the value that the cluster has."""
     settings = factory.topology(APP_USER=LONG).settings
-    found = prove.known(settings, CANARY)
+    found = prove.canary_values(settings, CANARY)
     secrets = {name: value.reveal().encode() for name, value in settings.secrets().items()}
 
     assert secrets
@@ -26,8 +26,8 @@ def test_every_secret_is_searched() -> None:
 
 def test_a_short_user_is_left_out() -> None:
     """It is in any ciphertext; nothing else is left out with it."""
-    usual = prove.known(factory.topology(APP_USER=LONG).settings, CANARY)
-    found = prove.known(factory.topology(APP_USER=LONG[1:]).settings, CANARY)
+    usual = prove.canary_values(factory.topology(APP_USER=LONG).settings, CANARY)
+    found = prove.canary_values(factory.topology(APP_USER=LONG[1:]).settings, CANARY)
 
     assert usual.keys() - found.keys() == {"APP_USER"}
     assert all(label in Canaries(found).labels(value) for label, value in found.items())

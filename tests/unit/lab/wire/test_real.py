@@ -10,20 +10,20 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.lab.wire import hello
-from citadelle.lab.wire.records import Walker
+from citadelle.lab.wire.records import RecordParser
 from citadelle.model.cluster import Cluster
 
 # As Ethernet cuts it.
 SEGMENT = 1448
 
 
-def walk(first: int, content: bytes, late: bool) -> Walker:
+def walk(first: int, content: bytes, late: bool) -> RecordParser:
     """Feed a whole direction, segment by segment."""
-    walker = Walker(first, late=late)
+    parser = RecordParser(first, late=late)
     for at in range(0, len(content), SEGMENT):
-        walker.feed(content[at : at + SEGMENT])
-    walker.finish()
-    return walker
+        parser.feed(content[at : at + SEGMENT])
+    parser.finish()
+    return parser
 
 
 def _exchange(home: Home, version: ssl.TLSVersion) -> Iterator[bytes]:
@@ -84,7 +84,7 @@ def test_real_tls_is_read(ready: Cluster, version: ssl.TLSVersion, name: str, la
     assert min(asked.records, answered.records) > 5
 
 
-def _asked(home: Home, plane: str, name: str) -> tuple[Walker, Walker]:
+def _asked(home: Home, plane: str, name: str) -> tuple[RecordParser, RecordParser]:
     """Return both directions of a request to a server that demands a certificate of `rest`.
 
     As with a real server, the client's words leave before it knows what its certificate is worth.

@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.lab.wire import hello, records
-from citadelle.lab.wire.records import Walker
+from citadelle.lab.wire.records import RecordParser
 from tests.unit.pcaps import alert, client_hello, data, record, server_hello
 
 # One segment, cuts inside headers and messages, and byte by byte.
@@ -14,22 +14,26 @@ CUTS = (10**6, 7, 1)
 HTTP = b"GET / HTTP/1.1\r\nHost: etcd1\r\n\r\n"
 
 
-def walk(walker: Walker, content: bytes, cut: int = 10**6) -> Walker:
+def walk(parser: RecordParser, content: bytes, cut: int = 10**6) -> RecordParser:
     """Feed a whole direction, in pieces of ``cut`` bytes."""
     for at in range(0, len(content), cut):
-        walker.feed(content[at : at + cut])
-    walker.finish()
-    return walker
+        parser.feed(content[at : at + cut])
+    parser.finish()
+    return parser
 
 
-def client(content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False) -> Walker:
+def client(
+    content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
+) -> RecordParser:
     """Walk what a client sends."""
-    return walk(Walker(hello.CLIENT_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(hello.CLIENT_HELLO, preamble, late), content, cut)
 
 
-def server(content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False) -> Walker:
+def server(
+    content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
+) -> RecordParser:
     """Walk what a server sends."""
-    return walk(Walker(hello.SERVER_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(hello.SERVER_HELLO, preamble, late), content, cut)
 
 
 @pytest.mark.parametrize("cut", CUTS)
@@ -248,10 +252,10 @@ def test_late_stream_shows_its_handshake_if_captured() -> None:
 
 def test_nothing_is_read_behind_a_hole() -> None:
     """Records cannot be followed there; the stream says that bytes are missing."""
-    walker = Walker(hello.CLIENT_HELLO)
-    walker.feed(client_hello() + data())
-    walker.gap()
-    walker.feed(HTTP)
-    walker.finish()
+    parser = RecordParser(hello.CLIENT_HELLO)
+    parser.feed(client_hello() + data())
+    parser.gap()
+    parser.feed(HTTP)
+    parser.finish()
 
-    assert (walker.broken, walker.records) == ("", 2)
+    assert (parser.broken, parser.records) == ("", 2)

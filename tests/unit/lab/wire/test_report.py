@@ -16,7 +16,7 @@ from rich.console import Console
 from citadelle.base.numbers import size
 from citadelle.lab.report import writer
 from citadelle.lab.wire import picture, report
-from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.summary import OBSERVED_FLOWS
 from citadelle.lab.wire.verdict import Result
 from citadelle.model.topology.networks import NETWORKS
 from tests.unit.wire_lab import CANARY, exercise, judged, talk
@@ -61,7 +61,7 @@ def test_table_has_a_line_per_flow(proven: Result) -> None:
     """Ports and what was negotiated, within 80 columns."""
     shown = text(proven)
 
-    assert shown.count("✔") == len(WATCHED)
+    assert shown.count("✔") == len(OBSERVED_FLOWS)
     assert "hors de la table" not in shown
     assert all(str(row.number) in shown for row in proven.rows)
 
@@ -74,11 +74,11 @@ def test_table_shows_what_is_in_no_flow(refuted: Result) -> None:
 def test_table_shows_idle_flows(tmp_path: Path) -> None:
     """Expected or not."""
     frames: dict[str, list[bytes]] = {network: [] for network in NETWORKS}
-    frames["dcs"] = exercise(WATCHED[0])
-    shown = text(judged(tmp_path, frames=frames, expected=WATCHED[:2]))
+    frames["dcs"] = exercise(OBSERVED_FLOWS[0])
+    shown = text(judged(tmp_path, frames=frames, expected=OBSERVED_FLOWS[:2]))
 
     assert (shown.count("✔"), shown.count("✘ non exercé")) == (1, 1)
-    assert shown.count("non exercé") == len(WATCHED) - 1
+    assert shown.count("non exercé") == len(OBSERVED_FLOWS) - 1
 
 
 def test_page_is_the_same_for_the_same_packets(proven: Result, tmp_path: Path) -> None:
@@ -94,7 +94,7 @@ def test_page_needs_no_network(proven: Result) -> None:
 def test_page_says_the_verdict(proven: Result, refuted: Result) -> None:
     """First of all."""
     assert "aucun octet hors de TLS" in html(proven)
-    assert f"TLS 1.3 : {len(WATCHED)}" in " ".join(html(proven).split())
+    assert f"TLS 1.3 : {len(OBSERVED_FLOWS)}" in " ".join(html(proven).split())
     assert "La preuve n&#39;est pas faite" in html(refuted) or "n'est pas faite" in html(refuted)
 
 
@@ -138,7 +138,7 @@ def test_each_network_has_its_picture(proven: Result) -> None:
     ]
 
     assert [d.get("aria-label") for d in drawings] == [f"Réseau {n}" for n in NETWORKS]
-    assert sum(len(d.findall("line")) for d in drawings) == len(WATCHED)
+    assert sum(len(d.findall("line")) for d in drawings) == len(OBSERVED_FLOWS)
     assert not [line for d in drawings for line in d.findall("line[@class='ko']")]
 
 
@@ -190,7 +190,7 @@ def test_json_has_stable_keys(refuted: Result) -> None:
     }
     assert {"network", "source", "target", "port", "flow", "kind", "version"} <= set(stream)
     assert found["flows"][0]["streams"] == 1
-    assert found["flows"][0]["flow"]["port"] == WATCHED[0].port
+    assert found["flows"][0]["flow"]["port"] == OBSERVED_FLOWS[0].port
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.lab.wire.canaries import PROXY_V2
 from citadelle.lab.wire.judgement import Fault, Kind
 from citadelle.lab.wire.records import ALERT_SIZE
-from citadelle.lab.wire.summary import WATCHED
+from citadelle.lab.wire.summary import OBSERVED_FLOWS
 from citadelle.lab.wire.verdict import analyse
 from citadelle.model.topology.networks import NETWORKS
 from tests.unit import pcaps, wire_lab
@@ -25,7 +25,7 @@ def test_correct_cluster_is_proven(tmp_path: Path) -> None:
     assert result.problems == ()
     assert result.as_json()["proven"] is True
     assert {v.kind for v in result.streams} == {Kind.TLS}
-    assert {v.place.flow for v in result.streams} == set(WATCHED)
+    assert {v.place.flow for v in result.streams} == set(OBSERVED_FLOWS)
 
 
 def test_udp_that_leaves_is_found(tmp_path: Path) -> None:
@@ -83,10 +83,10 @@ def test_network_without_capture_is_found(tmp_path: Path) -> None:
     assert "pool : le détecteur n'a pas vu son témoin" in judged(tmp_path, frames=frames).problems
 
 
-@pytest.mark.parametrize("flow", WATCHED, ids=lambda flow: f"{flow.source}-{flow.port}")
+@pytest.mark.parametrize("flow", OBSERVED_FLOWS, ids=lambda flow: f"{flow.source}-{flow.port}")
 def test_flow_that_was_not_exercised_is_found(tmp_path: Path, flow: object) -> None:
     """The scenario promises to use every row: one that it forgot is not proven."""
-    frames = wire_lab.correct([row for row in WATCHED if row != flow])
+    frames = wire_lab.correct([row for row in OBSERVED_FLOWS if row != flow])
     (problem,) = judged(tmp_path, frames=frames).problems
 
     assert problem.endswith("non exercé")
@@ -94,7 +94,7 @@ def test_flow_that_was_not_exercised_is_found(tmp_path: Path, flow: object) -> N
 
 def test_flow_without_a_conversation_is_found(tmp_path: Path) -> None:
     """Every client turned away by an alert: nothing was ever said over this row."""
-    frames = wire_lab.correct(WATCHED[1:])
+    frames = wire_lab.correct(OBSERVED_FLOWS[1:])
     t = talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").open().up(client_hello())
     t.down(server_hello() + finished()).up(finished() + data()).down(data(ALERT_SIZE))
     frames["dcs"] += t.close().frames
@@ -125,17 +125,19 @@ def test_late_stream_is_told(tmp_path: Path) -> None:
 
 def test_flow_that_was_not_expected_may_be_idle(tmp_path: Path) -> None:
     """A scenario may leave out a row, and says so."""
-    result = judged(tmp_path, frames=wire_lab.correct(WATCHED[1:]), expected=WATCHED[1:])
+    result = judged(
+        tmp_path, frames=wire_lab.correct(OBSERVED_FLOWS[1:]), expected=OBSERVED_FLOWS[1:]
+    )
 
-    assert (result.idle, result.problems) == (WATCHED[:1], ())
+    assert (result.idle, result.problems) == (OBSERVED_FLOWS[:1], ())
 
 
 def test_refusals_do_not_exercise_a_flow(tmp_path: Path) -> None:
     """Only a TLS session does."""
-    frames = wire_lab.correct(WATCHED[1:])
+    frames = wire_lab.correct(OBSERVED_FLOWS[1:])
     frames["dcs"] += talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").refuse().frames
 
-    assert judged(tmp_path, frames=frames).idle == WATCHED[:1]
+    assert judged(tmp_path, frames=frames).idle == OBSERVED_FLOWS[:1]
 
 
 def test_equal_problems_are_counted(tmp_path: Path) -> None:

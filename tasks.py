@@ -4,8 +4,6 @@ from invoke.collection import Collection
 
 from citadelle.commands import (
     airgap,
-    aliases,
-    authority,
     backups,
     certificates,
     chaos,
@@ -15,10 +13,8 @@ from citadelle.commands import (
     disks,
     dr,
     inventory,
-    logs,
     machines,
-    maintenance,
-    people,
+    numbers,
     proofs,
     repairs,
     restore,
@@ -28,14 +24,20 @@ from citadelle.commands import (
     transfers,
     tune,
     upgrade,
-    vault,
     wan,
     watch,
 )
 
 namespace = Collection(
     *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
-    *(cluster.status_, cluster.doctor, logs.logs, logs.trace, cluster.render, cluster.restart),
+    *(
+        cluster.status_,
+        cluster.doctor,
+        diagnostic.logs,
+        diagnostic.trace,
+        cluster.render,
+        cluster.restart,
+    ),
     *(rolling.plan, rolling.up),
     *(rolling.switchover, rolling.roll, rolling.update, upgrade.upgrade, rotate.rotate),
     *(terminals.psql, terminals.etcdctl, terminals.patronictl, terminals.sh, terminals.tools),
@@ -49,11 +51,11 @@ GROUPS = {
     "certs": (
         *(certificates.certs, certificates.certs_list, certificates.certs_check),
         *(certificates.certs_renew, certificates.certs_timer),
-        *(authority.certs_request, authority.certs_import, authority.certs_revert),
+        *(certificates.certs_request, certificates.certs_import, certificates.certs_revert),
     ),
     "machines": (
-        *(machines.machines_check, machines.machines_prepare, maintenance.machines_drain),
-        *(maintenance.machines_resume, maintenance.machines_reboot),
+        *(machines.machines_check, machines.machines_prepare, machines.machines_drain),
+        *(machines.machines_resume, machines.machines_reboot),
     ),
     "disks": (disks.disks_list, disks.disks_forget, disks.disks_accept),
     "node": (cluster.node_remove, repairs.node_rebuild),
@@ -65,7 +67,7 @@ GROUPS = {
         *(dr.drill_remote, dr.drill_node, dr.drill_link, dr.drill_site),
         restore.drill_restore,
     ),
-    "vault": (vault.vault_export, vault.vault_import),
+    "vault": (backups.vault_export, backups.vault_import),
     "backup": (
         *(backups.backup, backups.backup_list, backups.backup_check, backups.backup_verify),
         *(backups.backup_export, backups.backup_fetch),
@@ -80,7 +82,7 @@ GROUPS = {
     ),
     "db": (
         *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
-        *(databases.db_slot, people.db_rights),
+        *(databases.db_slot, inventory.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
         *(inventory.db_list, inventory.db_show, inventory.db_dump),
     ),
@@ -89,4 +91,4 @@ GROUPS = {
 }
 for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
-aliases.add_aliases(namespace)
+numbers.add_aliases(namespace)

@@ -16,9 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from citadelle.airgap.repositories import Repository, RepositorySet
-from citadelle.airgap.target import Target
-from citadelle.airgap.wanted import PackageSpec
+from citadelle.airgap.repositories import PackageSpec, Repository, RepositorySet, Target
 from citadelle.base import lock
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE

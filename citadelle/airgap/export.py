@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from citadelle.airgap import archives, leaks, manifest, manual, minisign, parts, room, source
+from citadelle.airgap import imagefiles, leaks, manifest, manual, minisign, parts, room, source
 from citadelle.airgap.manifest import Origin
 from citadelle.airgap.minisign import Signer
 from citadelle.airgap.parts import PARTS, BundleBuild
@@ -20,7 +20,7 @@ from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
 from citadelle.base.workspace import SITE
-from citadelle.deploy import image_build, kept_images
+from citadelle.deploy import image_build, images
 from citadelle.model.cluster import Cluster
 
 DIST = SITE / "dist"
@@ -93,7 +93,7 @@ def run(request: Request, steps: Steps) -> Bundle:
     with steps.step("Mise en place"), room.explain_disk_full(build.folder):
         _publish(build.folder, request, origin)
     if "images" in request.parts:
-        kept_images.record_export(request.cluster, request.folder / origin.name)
+        images.record_export(request.cluster, request.folder / origin.name)
     return Bundle(request.folder / origin.name, signer, sizes, origin, seconds)
 
 
@@ -154,7 +154,7 @@ def _publish(partial: Path, request: Request, origin: Origin) -> None:
         partial.with_suffix(".tar.partial"),
     )
     if request.tar:
-        archives.pack(partial, partial_archive, target.name, int(origin.created.timestamp()))
+        imagefiles.pack(partial, partial_archive, target.name, int(origin.created.timestamp()))
     os.sync()
     old = partial.with_suffix(".old")
     shutil.rmtree(old, ignore_errors=True)

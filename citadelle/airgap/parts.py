@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from citadelle.airgap import debs, imagefiles, licences, manual, room, sbom, source, wheels
+from citadelle.airgap import debs, imagefiles, manual, room, sbom, source, wheels
 from citadelle.airgap.rpms import FOLDER as RPMS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -96,7 +96,7 @@ def write_sboms(build: BundleBuild) -> None:
         if packed:
             _write_cyclonedx(build, "wheels", sbom.of_wheels(packed))
             texts |= {
-                f"python/{k}": v for w in packed for k, v in licences.wheel_licence_texts(w).items()
+                f"python/{k}": v for w in packed for k, v in sbom.wheel_licence_texts(w).items()
             }
         if listing.is_file():
             found = list(_inspect_images(build, json.loads(listing.read_text(encoding="utf-8"))))
@@ -104,7 +104,7 @@ def write_sboms(build: BundleBuild) -> None:
             _warn_unlicensed(set().union(*(one.unlicensed() for _, one in found)))
             debian_texts = chain.from_iterable(one.texts.items() for _, one in found)
             texts |= {f"debian/{name}.txt": text for name, text in debian_texts}
-        licences.write_licences(build.folder / "licences", texts)
+        sbom.write_licences(build.folder / "licences", texts)
 
 
 def _inspect_images(

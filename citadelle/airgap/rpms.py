@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from citadelle.airgap import dnf, repositories, room, wanted
-from citadelle.airgap.repositories import Repository, RepositorySet
-from citadelle.airgap.target import Target
+from citadelle.airgap import dnf, repositories, room
+from citadelle.airgap.repositories import Repository, RepositorySet, Target
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import console, table
 from citadelle.base.workspace import SITE
@@ -25,7 +24,7 @@ class Request:
 
     target: Target
     depots: Path = repositories.REPOSITORIES_FILE
-    packages: Path = wanted.PACKAGES_FILE
+    packages: Path = repositories.PACKAGES_FILE
     folder: Path = FOLDER
 
     @property
@@ -72,7 +71,7 @@ def run(request: Request, image: str, *, fetch: bool) -> Resolution:
         CitadelleError: the configuration is invalid, dnf fails, or a file cannot be written.
     """
     depots = repositories.load_repositories(request.depots, request.target)
-    needs = wanted.load_packages(request.packages, request.target)
+    needs = repositories.load_packages(request.packages, request.target)
     _warn_clear_text(depots)
     with room.explain_disk_full(request.repository):
         if fetch:

@@ -7,22 +7,37 @@ inputs give the same file.
 from __future__ import annotations
 
 import json
+import re
+import tarfile
 import uuid
-from collections.abc import Iterable, Mapping, Sequence
+import zipfile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from pathlib import Path
+from email.message import Message
+from email.parser import Parser
+from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from citadelle.airgap import licences, lock
+from citadelle.airgap import lock
+from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
+from citadelle.clients import streams
 from citadelle.clients.confined import Confined
 from citadelle.deploy import packages
 from citadelle.deploy.packages import Package
 
 VERSION = "1.6"
 _TRIVY_SOURCE_PROPERTIES = ("aquasecurity:trivy:SrcName", "aquasecurity:trivy:SrcVersion")
+
+# Licence files are in dist-info/licenses/ (PEP 639), or directly in dist-info in older wheels.
+_LICENCE_FILE = re.compile(
+    r"\.dist-info/(licen[cs]es/.+|(?:LICEN[CS]E|COPYING|NOTICE|AUTHORS)[^/]*)$", re.I
+)
+# Debian's machine-readable copyright format (DEP-5) has one short licence name per paragraph.
+_LICENCE_NAME = re.compile(r"^License:[ \t]+(\S.*)$", re.MULTILINE)
+_DOCS = "/usr/share/doc"
 
 
 @dataclass(frozen=True, order=True)
@@ -85,7 +100,7 @@ def of_wheels(paths: Iterable[Path]) -> list[Component]:
 
 
 def _wheel(name: str, version: str, wheels: Sequence[Path]) -> Component:
-    declared = licences.wheel_licence_names(licences.wheel_metadata(wheels[0]))
+    declared = wheel_licence_names(wheel_metadata(wheels[0]))
     sums = {digest(wheel, "sha256") for wheel in wheels}
     reference = f"pkg:pypi/{name}@{quote(version)}"
     return Component(reference, "library", name, version, tuple(declared), tuple(sorted(sums)))
@@ -120,7 +135,7 @@ def inspect_image(image: str, name: str, identifier: str) -> Image:
     """
     inside = Confined(image, user=65534)
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
-    texts = licences.image_licence_texts(inside.command("sh", "-c"))
+    texts = image_licence_texts(inside.command("sh", "-c"))
     # Patroni's wheels are described from their own metadata, which includes their licences.
     found = [package for package in packages.installed(image) if package.kind == "deb"]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)
@@ -141,5 +156,70 @@ def _package(package: Package, system: Component, texts: Mapping[str, bytes]) ->
         # Trivy does not read the source package from the URL (see its pkg/sbom/io/decode.go).
         properties = dict(zip(_TRIVY_SOURCE_PROPERTIES, source, strict=True))
     reference = f"pkg:deb/{system.name}/{quote(name, safe='')}@{quote(version, safe='')}?{where}"
-    declared = licences.debian_licence_names(texts.get(name, b"").decode("utf-8", "replace"))
+    declared = debian_licence_names(texts.get(name, b"").decode("utf-8", "replace"))
     return Component(reference, "library", name, version, tuple(declared), properties=properties)
+
+
+def wheel_licence_texts(wheel: Path) -> dict[str, bytes]:
+    """Return the licence texts of a wheel, keyed by ``<project>/<file>``."""
+    project = lock.name_and_version(wheel)[0]
+    with zipfile.ZipFile(wheel) as archive:
+        found = ((name, _LICENCE_FILE.search(name)) for name in archive.namelist())
+        return {
+            f"{project}/{_safe_path(match.group(1))}": archive.read(name)
+            for name, match in found
+            if match is not None and not name.endswith("/")
+        }
+
+
+def wheel_metadata(wheel: Path) -> Message:
+    """Return the headers of a wheel's METADATA file."""
+    with zipfile.ZipFile(wheel) as archive:
+        name = next(n for n in archive.namelist() if n.endswith(".dist-info/METADATA"))
+        return Parser().parsestr(archive.read(name).decode("utf-8", "replace"), headersonly=True)
+
+
+def wheel_licence_names(headers: Message) -> list[str]:
+    """Return a wheel's licences from its SPDX expression, classifiers or License field."""
+    if expression := headers.get("License-Expression"):
+        return [expression]
+    classifiers = [str(one) for one in headers.get_all("Classifier", [])]
+    found = [one.rpartition(" :: ")[2] for one in classifiers if one.startswith("License ::")]
+    return found or str(headers.get("License", "")).strip().splitlines()[:1]
+
+
+def debian_licence_names(text: str) -> list[str]:
+    """Return the distinct short licence names of a Debian copyright file, in order."""
+    return list(dict.fromkeys(one.strip() for one in _LICENCE_NAME.findall(text)))
+
+
+def image_licence_texts(argv: Iterable[str]) -> dict[str, bytes]:
+    """Return the copyright file of each Debian package in an image.
+
+    ``argv`` runs a shell script in the image. Links are followed, because packages built from one
+    source may share a file.
+    """
+    script = f"cd {_DOCS} && tar --create --dereference --hard-dereference --file=- */copyright"
+    with streams.command([*argv, script]) as stream, tarfile.open(fileobj=stream, mode="r|") as tar:
+        return {name: content for member in tar for name, content in _copyright(tar, member)}
+
+
+def _copyright(tar: tarfile.TarFile, member: tarfile.TarInfo) -> Iterator[tuple[str, bytes]]:
+    content = tar.extractfile(member)
+    if content is not None:
+        yield PurePosixPath(member.name).parent.name, content.read()
+
+
+def write_licences(folder: Path, texts: Mapping[str, bytes]) -> None:
+    """Write licence texts under a folder, each at its relative path."""
+    for relative, text in sorted(texts.items()):
+        target = folder / relative
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(text)
+
+
+def _safe_path(relative: str) -> str:
+    parts = PurePosixPath(relative).parts
+    if ".." in parts or PurePosixPath(relative).is_absolute():
+        raise CitadelleError(f"Roue au contenu suspect : {relative}.")
+    return "/".join(parts)

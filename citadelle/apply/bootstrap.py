@@ -15,13 +15,14 @@ from typing import NoReturn
 import yaml
 
 from citadelle import pki
-from citadelle.apply import applied, external_state, readiness, reload, subnets
-from citadelle.apply.nodes import disk_moves, election, etcd_leader
+from citadelle.apply import applied, readiness, reload, teardown
+from citadelle.apply.nodes import disk_moves, election, etcd_member
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import dcs, engine, etcd, etcd_users, pgbouncer
+from citadelle.clients import engine, etcd, etcd_users, pgbouncer
+from citadelle.clients.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
@@ -78,7 +79,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         data_volumes.ensure_unarchived(cluster, *cluster.pg)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
-    if held := [*diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster))]:
+    if held := [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]:
         raise CitadelleError("\n".join(f"{line}." for line in held))
     with steps.step("PostgreSQL : réplicas") as report:
         readiness.wait_replicas(cluster, report)
@@ -91,7 +92,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         readiness.wait_healthy(cluster)
     if not spare:  # else the primary may not archive yet
         backups.ensure_first(cluster, steps)
-        etcd_leader.place_leader(cluster, steps)
+        etcd_member.place_leader(cluster, steps)
     # This ends an interrupted `rotate`: every component now has the passwords of .env.
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
@@ -157,7 +158,7 @@ def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
 def start_primary(cluster: Cluster, node: str) -> None:
     """Start the PostgreSQL node that the others will clone, and wait until it is the leader."""
     if election.suspended(cluster):
-        election.appoint(cluster, dcs.read_keys(cluster), node)
+        election.appoint(cluster, etcd.read_keys(cluster), node)
     start(cluster, node)
     readiness.wait_primary(cluster)
     suspend_strict(cluster)
@@ -219,14 +220,14 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     if pending := delivery.pending(cluster):
         with steps.step("Configurations validées par HAProxy"):
             validate.proxies(cluster, pending)
-    old = external_state.with_old_etcd_ports(cluster)
+    old = with_old_etcd_ports(cluster)
     if old is not None and engine.names(
         "volume", machines=cluster.topology.machines, cluster=cluster.name
     ):
         with steps.step("etcd : nouveau port des membres"):
-            external_state.update_peer_urls(old, cluster)
+            update_peer_urls(old, cluster)
     if may_stop:
-        subnets.renumber_networks(cluster, steps)
+        renumber_networks(cluster, steps)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):
         others = [c for c in cluster.topology.consumers if c.role is not Role.PG]
@@ -329,3 +330,59 @@ def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> 
     total = sum(seconds for _, seconds in steps.durations)
     authority = pki.clients_file(cluster.home).relative_to(cluster.home.path)
     console.print(f"Prêt en {total:.0f} s. Autorité des clients : {authority}")
+
+
+def _last_environment(cluster: Cluster) -> dict[str, str]:
+    """Return build/compose.env as the last `up` wrote it; nothing if it is another cluster's."""
+    values = compose.read_env(cluster.home.compose_env)
+    ca = pki.fingerprint(cluster.home)
+    same = (values.get("CLUSTER_NAME"), values.get("CA_FINGERPRINT")) == (cluster.name, ca)
+    return values if same else {}
+
+
+def with_old_etcd_ports(cluster: Cluster) -> Cluster | None:
+    """Return the cluster with etcd's previous ports, or None if the peer port has not changed."""
+    values = _last_environment(cluster)
+    peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
+    if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
+        return None
+    return cluster.with_settings(etcd_client_port=int(client), etcd_peer_port=int(peer))
+
+
+def update_peer_urls(old: Cluster, new: Cluster) -> None:
+    """Give the members' new peer URLs to the quorum, which still runs on its old ports."""
+    compose.up(new, *new.etcd)
+    etcd.wait_quorum(old)
+    client = etcd.Etcd(old)
+    client.login("root", new.settings.etcd_root_password.reveal())
+    port = new.settings.etcd_peer_port
+    for member in client.call("/cluster/member/list", {})["members"]:
+        urls = [f"https://{member['name']}:{port}"]
+        if member["peerURLs"] != urls:
+            client.call("/cluster/member/update", {"ID": member["ID"], "peerURLs": urls})
+
+
+def renumber_networks(cluster: Cluster, steps: Steps) -> None:
+    """Stop the cluster if one of its networks needs another subnet: Docker cannot change it.
+
+    Raises:
+        CitadelleError: with nothing stopped, when another container is on such a network.
+    """
+    if not (networks := _renumbered(cluster)):
+        return
+    attached = {name for network in networks for name in network.members}
+    if others := sorted(attached - {*teardown.services(cluster)}):
+        raise CitadelleError(
+            f"Les réseaux du cluster sont à recréer, et {', '.join(others)} s'y trouve. Le cluster "
+            "n'a pas été arrêté : « docker network disconnect RÉSEAU CONTENEUR », « invoke up », "
+            "puis « docker network connect »."
+        )
+    with steps.step("Arrêt du cluster : ses réseaux changent"):
+        teardown.down(cluster)
+
+
+def _renumbered(cluster: Cluster) -> list[engine.networks.Network]:
+    """Return the cluster's networks whose subnet is no longer the one described."""
+    wanted = {f"{cluster.name}_{name}": str(net) for name, net in cluster.topology.subnets.items()}
+    names = [name for name in owned(cluster, "network") if name in wanted]
+    return [one for one in map(engine.networks.get, names) if wanted[one.name] not in one.subnets]

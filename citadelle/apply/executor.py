@@ -9,10 +9,10 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import applied, bootstrap, directory, dispatch, readiness, vip
+from citadelle.apply import applied, bootstrap, directory, dispatch, readiness
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
-from citadelle.apply.nodes import disk_moves, etcd_leader, join
+from citadelle.apply.nodes import disk_moves, etcd_member, join
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import diff, planner, rollout
 from citadelle.apply.plan.actions import Action, Kind
@@ -242,9 +242,9 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
     if stale and stale.result():
         collations.ensure(collations.on_primary(cluster), steps)
     if health.better_etcd_leader:
-        etcd_leader.place_leader(cluster, steps)
+        etcd_member.place_leader(cluster, steps)
     if not left:
-        vip.wait_vip(cluster, steps)
+        readiness.wait_vip(cluster, steps)
     return state.result() if len(steps.durations) == done else None
 
 

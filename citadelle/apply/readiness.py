@@ -8,17 +8,22 @@ from functools import partial
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_progressing, wait_until
+from citadelle.base.progress import Steps, wait_progressing, wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy import containers
+from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import copying, replay_progress, status, words
+from citadelle.observe import copying, status, words
 
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
 REPLICAS_SECONDS = 240
 ENDPOINTS_SECONDS = 60
 HEALTH_SECONDS = 120
+
+# A VRRP election takes two seconds, and a busy machine needs ten to start a container.
+VIP_SECONDS = 60
 
 
 def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
@@ -28,7 +33,7 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    marks = partial(replay_progress.markers, cluster.topology)
+    marks = partial(copying.markers, cluster.topology)
     wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 
@@ -90,3 +95,25 @@ def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.
     wait_progressing(missing, set, "Cluster sain", seconds, advice)
+
+
+def wait_vip(cluster: Cluster, steps: Steps) -> None:
+    """Wait until a write through the virtual IP address succeeds, if the cluster has one."""
+    topology = cluster.topology
+    if not topology.vip:
+        return
+    alone = {"host": topology.vip, "port": cluster.settings.pgbouncer_port}
+
+    def missing() -> str | None:
+        if problem := vip.problem(topology, vip.holders(topology, containers.health(cluster))):
+            return problem
+        try:
+            with psycopg.connect(**connect.parameters(cluster, "pooled") | alone) as connection:
+                connection.execute(connect.WRITE)
+        except psycopg.Error as error:
+            return str(error).strip().splitlines()[0]
+        return None
+
+    advice = "Ce poste doit la joindre comme une application : voir docs/adresse-unique.md."
+    with steps.step(f"Écriture par l'adresse virtuelle {topology.vip}"):
+        wait_until(missing, "Adresse virtuelle", VIP_SECONDS, advice)

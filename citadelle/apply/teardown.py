@@ -11,7 +11,7 @@ from citadelle.clients import engine, keeper
 from citadelle.clients.confined import owned
 from citadelle.clients.disk_volumes import Store
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 from citadelle.observe.operations import dr_state
 
 

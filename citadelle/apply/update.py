@@ -15,10 +15,10 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, table
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
+from citadelle.deploy import containers, freshness, image_build, images, packages
 from citadelle.deploy.packages import Package, Update
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 # The installed packages, by image name.
 PackagesByImage = Mapping[str, Sequence[Package]]
@@ -170,7 +170,7 @@ def remove_old(cluster: Cluster) -> list[str]:
     for machine in elsewhere:
         engine.images.remove(*_old(cluster, machine))
     old = _old(cluster, HERE)
-    removed = [*old, *bundled.earlier_bundle_images(old)]
+    removed = [*old, *images.earlier_bundle_images(old)]
     engine.images.remove(*removed)
     # A builder without BuildKit leaves the stage that installs Patroni, under no name.
     engine.images.prune("stage", _UNNAMED_HOURS)

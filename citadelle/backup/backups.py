@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 from rich.table import Table
@@ -44,6 +44,10 @@ FLUSH_SECONDS = 60
 # pgBackRest waits a few seconds for each replica that is not up yet.
 OPEN_SECONDS = 300
 REASON_WIDTH = 240
+
+# A drill is overdue after a month, by which time operators have forgotten the procedure.
+DRILL_OVERDUE = timedelta(days=31)
+DRILL_ADVICE = "« invoke drill.restore »"
 
 
 def summary(repository: Repository) -> str:
@@ -278,3 +282,24 @@ def as_table(repository: Repository, settings: Settings) -> Table:
         lines.append(f"Relues (pgbackrest verify) le {format_time(repository.verified, settings)}.")
     grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"
     return grid
+
+
+def drill_summary(repository: Repository | None) -> str:
+    """Return, in French, the date and the duration of the last restore drill."""
+    if repository is None or repository.drill is None:
+        return "premières sauvegardes : à essayer dans le mois"
+    drill = repository.drill
+    took = f" en {duration(drill.seconds)}" if drill.seconds else ""
+    return f"essai du {drill.date:%d/%m/%Y} : tout est revenu{took}"
+
+
+def drill_warnings(repository: Repository | None) -> Iterator[str]:
+    """Yield a warning, in French, if the last restore drill failed or is overdue."""
+    if repository is None or not repository.backups:
+        return
+    drill = repository.drill
+    last = drill.date if drill else repository.since
+    if drill and drill.problems:
+        yield f"le dernier essai de restauration a échoué ({drill.problems[0]}) : {DRILL_ADVICE}"
+    elif last and (age := datetime.now(UTC) - last) > DRILL_OVERDUE:
+        yield f"aucun essai de restauration depuis {age.days} jours : {DRILL_ADVICE}"

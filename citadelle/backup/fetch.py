@@ -9,7 +9,7 @@ from citadelle.backup import backups, repository
 from citadelle.backup.source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, jobs, programs
+from citadelle.clients import engine, jobs
 from citadelle.clients.confined import Volume, labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.machines import dns
@@ -18,7 +18,7 @@ from citadelle.model.network import dns_names
 from citadelle.model.topology.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
-PROGRAM = (*programs.program_command("backup/mirror.py"), "fetch")
+PROGRAM = (*jobs.program_command("backup/mirror.py"), "fetch")
 
 
 class UnusableError(CitadelleError):

@@ -10,7 +10,7 @@ from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.engine import cli, hosts, podman, proxies
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 
 # Root needs exactly these capabilities to write files that belong to other users.
 WRITE_ANY = ("CHOWN", "DAC_OVERRIDE", "FOWNER")

@@ -22,7 +22,7 @@ from citadelle.clients import engine, jobs, keeper
 from citadelle.clients.confined import UNLISTED, WRITE_ANY, Bind, Confined, Mount, Volume, labels
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import disk_layout
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 
 ENGINE = ""
 # During a move, these prefixes name the copy, the marker of the switch to it, and the old data.

@@ -7,9 +7,10 @@ in request bodies, over TLS.
 from __future__ import annotations
 
 import base64
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import httpx
@@ -19,6 +20,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+from citadelle.model.topology.credentials import PATRONI_USER
 
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
@@ -34,6 +36,9 @@ LEADER_STATE_KEYS = (
     "sync",
     "quarantine/",
 )
+
+# With a node's name appended, this key keeps its Patroni from running (docker/overrides/etcd3.py).
+QUARANTINE = "quarantine/"
 
 
 @dataclass(frozen=True)
@@ -232,3 +237,79 @@ def forget_primary(cluster: Cluster, identifier: str = "") -> None:
 
 def _b64(data: bytes) -> str:
     return base64.b64encode(data).decode()
+
+
+@dataclass(frozen=True)
+class Keys:
+    """A snapshot of the values and revisions of the keys, by name under the cluster's prefix."""
+
+    texts: Mapping[str, str] = field(default_factory=dict)
+    revisions: Mapping[str, str] = field(default_factory=dict)
+
+    def below(self, folder: str) -> dict[str, str]:
+        """Return the values of the keys that start with ``folder``, by the rest of the name."""
+        return {k.removeprefix(folder): v for k, v in self.texts.items() if k.startswith(folder)}
+
+    def json(self, name: str) -> dict[str, Any]:
+        """Return a key's JSON object, or an empty one if it is absent or not an object."""
+        try:
+            found = json.loads(self.texts.get(name, "{}"))
+        except ValueError:
+            return {}
+        return found if isinstance(found, dict) else {}
+
+    @property
+    def complete(self) -> list[str]:
+        """The last primary and its synchronous standbys, which have every acknowledged write."""
+        sync = self.json("sync")
+        names = f"{sync.get('leader') or ''},{sync.get('sync_standby') or ''}"
+        return [name for name in names.split(",") if name]
+
+    def damaged(self, node: str) -> bool:
+        """Tell whether a node has reported a page checksum failure."""
+        return bool(self.json(f"health/{node}").get("checksum_failures"))
+
+
+def read_keys(cluster: Cluster) -> Keys:
+    """Read all the cluster's keys in one request. Raise CitadelleError if etcd does not answer."""
+    client, start = Etcd(cluster), prefix(cluster.topology)
+    client.login(PATRONI_USER, cluster.settings.etcd_patroni_password.reveal())
+    found = client.call("/kv/range", range_of(start)).get("kvs", [])
+    rows = {decoded(row["key"]).removeprefix(start): row for row in found}
+    return Keys(
+        {name: decoded(row.get("value", "")) for name, row in rows.items()},
+        {name: row["mod_revision"] for name, row in rows.items()},
+    )
+
+
+def write_keys(client: Etcd, seen: Keys, values: Mapping[str, str]) -> None:
+    """Write keys atomically. Raise CitadelleError if `leader` or `sync` changed since ``seen``."""
+    start = prefix(client.topology)
+    same = [
+        key_of(start + name) | {"target": "MOD", "mod_revision": seen.revisions.get(name, "0")}
+        for name in ("leader", "sync")
+    ]
+    puts = [
+        {"request_put": key_of(start + name) | {"value": base64.b64encode(text.encode()).decode()}}
+        for name, text in values.items()
+    ]
+    if not client.call("/kv/txn", {"compare": same, "success": puts}).get("succeeded"):
+        raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
+
+
+def put_key(cluster: Cluster, name: str, text: str) -> None:
+    """Write one key, regardless of which node is the leader."""
+    value = {"value": base64.b64encode(text.encode()).decode()}
+    as_root(cluster).call("/kv/put", key_of(prefix(cluster.topology) + name) | value)
+
+
+def delete_keys(cluster: Cluster, *names: str) -> None:
+    """Delete these keys if they exist."""
+    client = as_root(cluster)
+    for name in names:
+        client.call("/kv/deleterange", key_of(prefix(cluster.topology) + name))
+
+
+def decoded(text: str) -> str:
+    """Decode a base64 key or value, replacing bytes that are not valid UTF-8."""
+    return base64.b64decode(text).decode(errors="replace")

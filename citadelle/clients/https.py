@@ -17,7 +17,7 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh, tunnel
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 
 # A healthy etcd or Patroni answers in milliseconds.
 TIMEOUT_SECONDS = 3.0

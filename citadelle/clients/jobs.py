@@ -17,6 +17,12 @@ from citadelle.clients import engine
 Row = dict[str, Any]
 MEBI = 2**20
 
+PROGRAMS_FOLDER = "/usr/local/lib/citadelle"
+# In images up to release 942d7a4, most programs are directly in this folder.
+RUN_PROGRAM = (
+    'file=$0/$1; [ -e "$file" ] || file=$0/${1#*/}; shift; exec /usr/bin/python3 "$file" "$@"'
+)
+
 
 @contextmanager
 def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
@@ -58,3 +64,8 @@ def format_progress(done: int, total: int, recent: int, seconds: float) -> str:
     """Format the bytes done, and the time left at a rate of ``recent`` bytes per ``seconds``."""
     left = f", encore {duration(max(total - done, 0) * seconds / recent)}" if recent else ""
     return f"{count(done / MEBI)} sur {count(total / MEBI)} Mio{left}"
+
+
+def program_command(path: str) -> tuple[str, ...]:
+    """Return the command that runs docker/``path`` in an image of this or an earlier release."""
+    return "sh", "-c", RUN_PROGRAM, PROGRAMS_FOLDER, path

@@ -13,7 +13,7 @@ from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.confined import UNLISTED, Confined, Volume, owned
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Volumes with these prefixes hold irreplaceable data. The last three exist only during a move.
 PROTECTED_PREFIXES = (

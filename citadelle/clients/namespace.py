@@ -10,9 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
-from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import LocatedName
-from citadelle.model.topology.networks import ATTACHED
+from citadelle.model.topology import ATTACHED, Topology
+from citadelle.model.topology.inventory import LocatedName
 
 LOOPBACK = {"input": 'iif "lo" accept', "output": 'oif "lo" accept'}
 HELPER_SECONDS = 60

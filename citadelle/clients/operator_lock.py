@@ -13,7 +13,7 @@ from datetime import datetime
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import ssh
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # The lock is held while stdin is open, so it is released when the operator's program or connection
 # ends. `machines.prepare` creates the folder for the accounts that may use Docker.

@@ -17,7 +17,7 @@ from functools import cache
 from pathlib import Path
 
 from citadelle.clients import relay, ssh
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # This is the default socket of a Docker Engine.
 DOCKER = "/var/run/docker.sock"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,9 +12,12 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
+from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
+    ask_secret,
     cluster_lock,
     current_cluster,
     handle_errors,
@@ -71,7 +76,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 @task(name="list", help=JSON)
 def backup_list(_c: Context, json: bool = False) -> None:
     """Montrer les sauvegardes et ce qui peut être restauré."""
-    from citadelle.backup import backups, drilled, mirror, repository
+    from citadelle.backup import backups, mirror, repository
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
@@ -89,9 +94,9 @@ def backup_list(_c: Context, json: bool = False) -> None:
             return
         if found is not None:
             console.print(backups.as_table(found, cluster.settings))
-        untried = list(drilled.drill_warnings(found))
+        untried = list(backups.drill_warnings(found))
         if found and found.backups and not untried:
-            console.print(f"Restauration : {drilled.drill_summary(found)}.")
+            console.print(f"Restauration : {backups.drill_summary(found)}.")
         for line in mirror.summary(cluster.topology, found):
             console.print(plain(line))
         warn([*_problems(cluster, found), *untried])
@@ -206,3 +211,50 @@ def _exit_on_problems(problems: list[str]) -> None:
     if problems:
         warn(problems)
         raise Exit("", code=1)
+
+
+@task(name="export", help={"to": "Fichier à écrire ; dans dist/ sinon."})
+def vault_export(_c: Context, to: str = "") -> None:
+    """Garder .env, machines.yml et les autorités dans un fichier chiffré.
+
+    La phrase de passe est demandée deux fois ; sans terminal, c'est la première ligne reçue. Le
+    fichier s'ouvre aussi sans Citadelle : « age --decrypt FICHIER | tar --extract ».
+    """
+    from citadelle.backup import vault
+    from citadelle.deploy.freshness import today
+
+    with handle_errors(), cluster_lock("vault.export"):
+        name = f"citadelle-{current_cluster().name}-{today()}.age"
+        target = Path(to) if to else home().path / "dist" / name
+        kept = vault.export(home(), _passphrase(new=True), target)
+        console.print(f"{quantity(len(kept), 'fichier')} dans {target}, relu.")
+        console.print("Copiez-le hors de cette machine, et gardez la phrase de passe ailleurs.")
+
+
+@task(name="import", help={"file": "Fichier qu'« invoke vault.export » a écrit."})
+def vault_import(_c: Context, file: str) -> None:
+    """Remettre ce qu'un coffre garde, sur une machine neuve.
+
+    Refusé, sans rien écrire, si .env ou des certificats différents sont déjà là.
+    """
+    from citadelle.apply import applied
+    from citadelle.backup import vault
+
+    with handle_errors(), cluster_lock("vault.import"):
+        written = vault.restore(home(), _passphrase(), Path(file))
+        # Files from another version may be unreadable until `invoke certs` has run.
+        with suppress(CitadelleError):
+            if written:
+                applied.adopt(current_cluster())
+        console.print(
+            f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
+            "données sont perdues aussi, d'abord docs/sauvegardes.md, « Perte totale »."
+        )
+
+
+def _passphrase(*, new: bool = False) -> str:
+    """Ask for the passphrase; a new one is asked twice on a terminal."""
+    given = ask_secret("Phrase de passe : ")
+    if new and sys.stdin.isatty() and ask_secret("Encore une fois : ") != given:
+        raise CitadelleError("Les deux phrases diffèrent : rien n'a été écrit.")
+    return given

@@ -161,7 +161,7 @@ def doctor(_c: Context, json: bool = False) -> None:
 
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
     """
-    from citadelle.deploy import kept_images
+    from citadelle.deploy import images
     from citadelle.observe import doctor as doctor_
     from citadelle.observe import status, vitals
 
@@ -175,7 +175,7 @@ def doctor(_c: Context, json: bool = False) -> None:
             found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
         except CitadelleError as error:
             raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
-        unkept = kept_images.export_warnings(cluster) if cluster.topology.backup else ()
+        unkept = images.export_warnings(cluster) if cluster.topology.backup else ()
         found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
         if json:
             write_json(

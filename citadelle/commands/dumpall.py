@@ -17,7 +17,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.commands.shared import confirm, warn
 from citadelle.databases import accounts, declared
-from citadelle.databases.dump import dumpall_text, load_state, loader, loading, transfer
+from citadelle.databases.dump import dumpall_plan, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall_plan import Plan
 from citadelle.databases.dump.load_job import Lines, LoadJob, Outcome, Report
@@ -50,7 +50,7 @@ class DumpallLoad:
     def run(self, *, yes: bool) -> None:
         """List what is skipped and load the rest; exit with code 1 if a database was skipped."""
         with Steps().step("Lecture du pg_dumpall") as report, closing(self.lines(report)) as sql:
-            server = dumpall_text.Server.of(sql)
+            server = dumpall_plan.Server.of(sql)
         wanted = [d for d in server.databases if d.name not in SYSTEM_DATABASES or d.holds_data]
         refused = {one.name: why for one in wanted if (why := self._refusal(one))}
         known = dict(row.split("|") for row in self._sql(SETTINGS).split())
@@ -115,7 +115,7 @@ class DumpallLoad:
         if future.settings.declared != self.cluster.settings.declared:
             declared.check(future.topology, self.leader)
             planner.refuse_pending(self.cluster)
-        transfer.require_free_space(self.topology, sum(one.size for one in todo))
+        loading.require_free_space(self.topology, sum(one.size for one in todo))
         for one in todo:
             target = future.settings.catalog.database(one.name)
             warn(
@@ -128,7 +128,7 @@ class DumpallLoad:
         if plan.roles.keys() - self.there.roles.keys():
             self._sql(f"{accounts.HIDE_FROM_LOGS}{plan.creation(self.mark)}")
         with Steps().step("Chargement des bases") as report, closing(self.lines(report)) as sql:
-            for one, (_, dump) in zip(plan.server.databases, dumpall_text.parts(sql), strict=False):
+            for one, (_, dump) in zip(plan.server.databases, dumpall_plan.parts(sql), strict=False):
                 if dump and one in plan.taken and not self._loaded(one.name):
                     console.print(plain(f"    {one.name}"))
                     target = future.settings.catalog.database(one.name)

@@ -11,6 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import quantity, size
 from citadelle.base.progress import Steps, console, plain, table
+from citadelle.base.workspace import SITE
 from citadelle.commands.shared import JSON, current_cluster, handle_errors, write_json
 
 TITLES = {
@@ -111,3 +112,28 @@ def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
         where = "postgres" if create else "une base vide"
         summary = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
         console.print(plain(f"{summary} À jouer par psql dans {where}."), soft_wrap=True)
+
+
+@task(name="rights")
+def db_rights(_c: Context) -> None:
+    """Écrire la revue des droits : qui peut quoi, où, d'où.
+
+    Lue sur le cluster, droits donnés à la main compris : reports/droits.html, droits.csv et
+    droits.json.
+    """
+    from citadelle.base import pages
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import rights
+    from citadelle.observe.rights import rights_report
+
+    with handle_errors():
+        # Delete the previous review first, so that it cannot pass for the result of a failed run.
+        pages.forget(pages.REPORTS, rights_report.STEM)
+        (pages.REPORTS / f"{rights_report.STEM}.csv").unlink(missing_ok=True)
+        cluster = current_cluster()
+        leader = Patroni(cluster).require_leader()
+        with Steps().step("Lecture des droits") as report:
+            accounts = rights.review(cluster, leader, report)
+        written = rights_report.write(pages.REPORTS, cluster.name, leader, accounts)
+        names = ", ".join(str(path.relative_to(SITE)) for path in written)
+        console.print(plain(f"Rapport : {names}"))

@@ -7,8 +7,14 @@ typing mistake would end in a traceback.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
+from invoke.collection import Collection
 from invoke.exceptions import Exit
+
+ALIASES = {"base": "database", "depots": "repositories"}
 
 
 class IntOption(int):
@@ -38,3 +44,18 @@ class FloatOption(float):
 
 def _invalid(value: object, expected: str) -> Exit:
     return Exit(f"erreur : « {value} » n'est pas {expected}.", code=2)
+
+
+def add_aliases(tasks: Collection) -> None:
+    """Make every task accept the English option names; Invoke's decorator cannot declare them."""
+    for name in tasks.task_names:
+        tasks[name].arg_opts = partial(_with_alias, tasks[name].arg_opts)
+
+
+def _with_alias(
+    describe: Callable[..., dict[str, Any]], name: str, *more: object
+) -> dict[str, Any]:
+    found = describe(name, *more)
+    if name in ALIASES:
+        found["names"] = [*found["names"], ALIASES[name]]
+    return found

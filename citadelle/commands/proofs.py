@@ -21,7 +21,7 @@ from citadelle.commands.shared import (
     handle_errors,
     require_one_machine,
 )
-from citadelle.lab.load import load_plan
+from citadelle.lab.load import pace
 
 
 @task(
@@ -90,7 +90,7 @@ def stress(
     path: str = "pooled",
     rate: float = FloatOption(0.0),
     reconnect: bool = False,
-    lifetime: float = FloatOption(load_plan.LIFETIME_SECONDS),
+    lifetime: float = FloatOption(pace.LIFETIME_SECONDS),
     fail_on: str = "",
     profile: str = profile_.SIMPLE,
 ) -> None:
@@ -102,7 +102,7 @@ def stress(
     from citadelle.lab.load import run as load_run
 
     with handle_errors():
-        plan = load_plan.from_options(
+        plan = pace.from_options(
             threads=threads,
             pause=pause,
             duration=duration,

@@ -20,11 +20,11 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 
     Refusé pour le primaire, ou si les autres n'ont pas tout. Exemple : invoke node.rebuild pg2
     """
-    from citadelle.clients import dcs
+    from citadelle.clients import etcd
     from citadelle.recovery.repair import rebuild
 
     def confirmed() -> None:
-        if node in cluster.pg and dcs.QUARANTINE + node in dcs.read_keys(cluster).texts:
+        if node in cluster.pg and etcd.QUARANTINE + node in etcd.read_keys(cluster).texts:
             warn([f"{node} peut avoir la seule copie d'écritures acquittées."])
         if node in cluster.pg and cluster.settings.synchronous_strict == "oui":
             warn(["SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie."])
@@ -79,7 +79,7 @@ def failover(
 
     Quand le primaire est perdu sans réplica synchrone. Exemple : invoke failover --plan
     """
-    from citadelle.clients import dcs
+    from citadelle.clients import etcd
     from citadelle.databases import slots
     from citadelle.observe import diagnosis
     from citadelle.recovery.repair import failover as failover_
@@ -96,4 +96,4 @@ def failover(
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
         with cluster_lock("failover"):
             failover_.run(cluster, found, Steps(), archive=not without_archive)
-        warn(diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster)))
+        warn(diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster)))

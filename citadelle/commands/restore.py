@@ -30,7 +30,7 @@ from citadelle.commands.shared import (
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
     from citadelle.recovery.restore.copies import Request
-    from citadelle.recovery.restore.swap import Swap
+    from citadelle.recovery.restore.one_database import Swap
 
 LATEST = "dernier"
 
@@ -224,7 +224,7 @@ def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False)
 
 def _report_kept(swap: Swap) -> None:
     """Print the last kept state of the database, and how to revert to it or drop it."""
-    from citadelle.recovery.restore.swap import read_properties
+    from citadelle.recovery.restore.one_database import read_properties
 
     _print(f"« {swap.database.name} » est en service.")
     for name in [*swap.kept()][-1:]:

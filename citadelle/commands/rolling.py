@@ -25,7 +25,7 @@ from citadelle.commands.shared import (
 
 if TYPE_CHECKING:
     from citadelle.apply.plan.planner import Plan
-    from citadelle.apply.switchover.transactions import DrainTimeout
+    from citadelle.apply.switchover.drain import DrainTimeout
     from citadelle.model.cluster import Cluster
 
 DRAIN_HELP = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
@@ -37,7 +37,7 @@ WAIT_HELP = {
 
 def drain_timeout(wait: int, terminate_after: str) -> DrainTimeout:
     """Validate --wait and --terminate-after, and return them as a drain timeout."""
-    from citadelle.apply.switchover.transactions import DrainTimeout
+    from citadelle.apply.switchover.drain import DrainTimeout
 
     delay = IntOption(terminate_after) if terminate_after else None
     if wait < 0 or (delay or 0) < 0:
@@ -166,18 +166,18 @@ def switchover(
     Les transactions longues sont attendues, puis PgBouncer fait patienter ses clients le temps de
     la bascule. Exemple : invoke switchover --to pg2 --terminate-after 60
     """
+    from citadelle.apply.switchover import drain
     from citadelle.apply.switchover import switchover as switchover_
-    from citadelle.apply.switchover import transactions, unlogged
 
     with handle_errors("« invoke status » dit qui est primaire"), cluster_lock("switchover"):
         cluster, asked = current_cluster(), drain_timeout(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
-            warn(filter(None, [unlogged.unlogged_warning(cluster.topology, found.leader)]))
-            seen = transactions.transaction_finder(cluster, writers=True, direct=True)()
-            if long := [one for one in seen if one.seconds >= transactions.LONG_SECONDS]:
-                console.print(f"Elle attendrait :\n{plain(transactions.format_transactions(long))}")
+            warn(filter(None, [switchover_.unlogged_warning(cluster.topology, found.leader)]))
+            seen = drain.transaction_finder(cluster, writers=True, direct=True)()
+            if long := [one for one in seen if one.seconds >= drain.LONG_SECONDS]:
+                console.print(f"Elle attendrait :\n{plain(drain.format_transactions(long))}")
             return
         outcome = switchover_.run(cluster, Steps(), to, asked)
         switchover_.show(outcome)

@@ -193,7 +193,7 @@ def exit_with(code: int) -> None:
 def run_in_toolbox(*argv: str) -> None:
     """Run a command in a temporary tools container, and exit with its code."""
     from citadelle.clients import engine
-    from citadelle.deploy import toolbox
+    from citadelle.deploy import compose
 
-    line = toolbox.tools_command(current_cluster(), *argv, terminal=sys.stdin.isatty())
+    line = compose.tools_command(current_cluster(), *argv, terminal=sys.stdin.isatty())
     exit_with(engine.interactive(line))

@@ -103,7 +103,7 @@ def _load(
 ) -> None:
     """Load one database."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases.dump import dumpall_text, load_state, loading
+    from citadelle.databases.dump import dumpall_plan, load_state, loading
     from citadelle.databases.dump.dump_survey import Survey
     from citadelle.databases.dump.load_job import LoadJob
 
@@ -115,7 +115,7 @@ def _load(
         _target(cluster, leader, valid_name(base), keys)
     with steps.step("Lecture du dump") as report, closing(lines(report)) as sql:
         if source:
-            survey, rank = dumpall_text.one_database(sql, source)
+            survey, rank = dumpall_plan.one_database(sql, source)
         else:
             survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
     name = valid_name(base or survey.name or path.resolve().name.partition(".")[0])
@@ -126,7 +126,7 @@ def _load(
         warn(() if script else loading.locale_warnings(topology, leader, target, survey))
         with steps.step(f"Chargement de « {plain(name)} »") as report:
             work = LoadJob(topology, leader, target, survey, command=command, script=script)
-            sql = dumpall_text.dump(lines(report), rank) if source else lines(report)
+            sql = dumpall_plan.dump(lines(report), rank) if source else lines(report)
             outcome = loading.load(work, sql, report)
     _declare_loaded(cluster, name, keys if new else {}, outcome)
 
@@ -143,7 +143,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import declared
-    from citadelle.databases.dump import transfer
+    from citadelle.databases.dump import loading
     from citadelle.databases.source import Source
     from citadelle.model.catalog import GROUP_PROFILES, Database
     from citadelle.model.parsing.quoting import suffixed
@@ -170,7 +170,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         ]
         with Steps().step(f"Copie de « {plain(source)} »") as report:
             origin = Source.node(cluster.topology, leader, source)
-            outcome = transfer.copy(
+            outcome = loading.copy(
                 cluster, origin, target, report, apart_from=theirs, command=command
             )
         _declare_loaded(cluster, name, keys, outcome)

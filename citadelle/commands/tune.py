@@ -17,7 +17,7 @@ from citadelle.commands.shared import cluster_lock, current_cluster, handle_erro
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
     from citadelle.model.topology import sizing
-    from citadelle.model.topology.machine import Machine
+    from citadelle.model.topology.inventory import Machine
 
 NEXT = "« invoke plan » montre l'effet, « invoke up » l'applique."
 

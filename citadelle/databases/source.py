@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, pipes
+from citadelle.clients import engine, streams
 from citadelle.clients.postgres import OPTIONS
 from citadelle.model.parsing.quoting import conninfo
 from citadelle.model.topology import Topology
@@ -63,7 +63,7 @@ class Source:
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
         argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:
-            with pipes.pipe_through("pg_dump", argv, lambda _: None) as lines:
+            with streams.pipe_through("pg_dump", argv, lambda _: None) as lines:
                 yield from lines
         except BaseException:
             with suppress(CitadelleError):  # the source may be what failed

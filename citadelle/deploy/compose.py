@@ -20,17 +20,16 @@ from citadelle.base import files, workspace
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import owned
-from citadelle.deploy import delivery, disk_checks, images, reloadable, render
+from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
+from citadelle.model import topology as model_topology
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import directory, dns_names
 from citadelle.model.network.flows import external_servers, published
 from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
-from citadelle.model.topology import LOAD_BALANCERS, Topology, credentials, endpoints, open_files
+from citadelle.model.topology import LOAD_BALANCERS, NETWORKS, Topology, credentials, open_files
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
-from citadelle.model.topology.inventory import kind_of, possible_names
-from citadelle.model.topology.machine import Machine
-from citadelle.model.topology.networks import NETWORKS
-from citadelle.model.topology.roles import UID
+from citadelle.model.topology.inventory import Machine, kind_of, possible_names
+from citadelle.model.topology.roles import OPERATOR, TOOLS, UID
 
 TEMPLATE = "compose.yaml.j2"
 # This file is written beside build/compose.env.
@@ -122,7 +121,7 @@ def _published(topology: Topology, node: str) -> list[str]:
     if not topology.several:
         points = (point for point in topology.endpoints if point.node == node)
         return [
-            f"${{BIND_ADDRESS}}:{p.port}:${{{endpoints.container_port_variable(p.service)}}}"
+            f"${{BIND_ADDRESS}}:{p.port}:${{{model_topology.container_port_variable(p.service)}}}"
             for p in points
         ]
     address = topology.machine(node).address
@@ -207,7 +206,7 @@ def write(cluster: Cluster) -> Path:
     """Write ``build/compose.yaml`` and its variables, ``build/compose.env``; neither has a secret.
 
     Call this only to apply them: they record what the cluster runs on, which the plan and
-    :mod:`citadelle.apply.external_state` compare with ``.env``.
+    :mod:`citadelle.apply.bootstrap` compare with ``.env``.
     """
     environment = cluster.home.compose_env
     _write_compose_files(cluster, known := wanted(cluster))
@@ -282,3 +281,34 @@ def up(
     services = [*map(cluster.topology.service, names)]
     disk_checks.refuse_unfinished(cluster, services)
     project(cluster).up(*services, alone=alone, start=start, orphans=orphans)
+
+
+def tools_command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
+    """Return a command line that runs a program in a temporary tools container."""
+    ensure(cluster)
+    found = _with_reachable_tools(cluster)
+    return project(found).run_command(found.topology.service(TOOLS), *argv, terminal=terminal)
+
+
+def _with_reachable_tools(cluster: Cluster) -> Cluster:
+    """Return the cluster with its tools on the first reachable machine that has a PostgreSQL.
+
+    Raises:
+        CitadelleError: when there is no such machine.
+    """
+    silent = containers.unreachable(cluster, cluster.pg)
+    if cluster.pg[0] not in silent:
+        return cluster
+    if not (left := [node for node in cluster.pg if node not in silent]):
+        raise CitadelleError("Aucune machine de PostgreSQL ne répond : voir « invoke status ».")
+    return with_tools_beside(cluster, left[0])
+
+
+def with_tools_beside(cluster: Cluster, node: str) -> Cluster:
+    """Deliver the tools' files to a node's machine; return the cluster with its tools there."""
+    if cluster.topology.machine(node) == cluster.topology.machine(TOOLS):
+        return cluster
+    topology = dataclasses.replace(cluster.topology, tools_on=cluster.topology.machine(node))
+    found = dataclasses.replace(cluster, topology=topology)
+    delivery.deliver(found, image(cluster, "pod"), [OPERATOR])
+    return found

@@ -9,7 +9,7 @@ from citadelle.clients import engine
 from citadelle.clients.confined import owned
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # The state of a running container is its health, or that it has lost its pod's network.
 DISCONNECTED = "disconnected"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model.network import client_tls, directory, dns_names, nat, pools, vip
+from citadelle.model.network import directory, dns_names, listeners, nat, pools, vip
 from citadelle.model.network.flows import FLOWS
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
@@ -87,7 +87,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "priority": topology.priority(container.node),
         "repository": topology.backup,
         "audited": audited(topology),
-        "ciphers": client_tls.TLS12_CIPHERS,
+        "ciphers": listeners.TLS12_CIPHERS,
         "chosen": tuning.local(topology.settings),
         "ldap": directory,
         "accesses": topology.settings.catalog.accesses(),
@@ -183,8 +183,8 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "accesses": topology.settings.catalog.accesses(),
         "bridge_within": topology.bridge_within,
         "entries": pools.entries(topology),
-        "protocols": client_tls.pooler_tls_protocols(topology.settings),
-        "ciphers": client_tls.TLS12_CIPHERS,
+        "protocols": listeners.pooler_tls_protocols(topology.settings),
+        "ciphers": listeners.TLS12_CIPHERS,
     }
 
 

@@ -24,7 +24,7 @@ from citadelle.model.network import directory
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 from citadelle.model.topology.roles import Container, Role, files_uid
 from citadelle.pki.site import folder
 

@@ -17,8 +17,7 @@ from citadelle.clients.confined import labels
 from citadelle.clients.disk_volumes import COPY, ENGINE, SWITCH, DiskSurvey, Store
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
-from citadelle.model.topology.inventory import DISKS, kind_of, refusal
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import DISKS, Machine, kind_of, refusal
 
 # A disk needs more than the files' size: blocks are allocated whole, and the node keeps writing.
 MARGIN = 1.1

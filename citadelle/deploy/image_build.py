@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shutil
 import tempfile
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
@@ -19,21 +20,11 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.confined import Bind, Confined, Mount, Tmpfs, owned
-from citadelle.deploy import (
-    bundled,
-    containers,
-    debian,
-    images,
-    libraries,
-    packages,
-    shipping,
-    tested,
-)
-from citadelle.deploy.dockerfile import Dockerfile
+from citadelle.deploy import containers, debian, freshness, images, libraries, packages, shipping
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Shared by every cluster of the checkout: wheels hold nothing of a cluster.
 WHEELS = SITE / "build" / "wheels" / "patroni"
@@ -49,6 +40,10 @@ WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
 AT_ONCE = 4
 # These stages form the longest chain, so they are started before the others.
 FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
+
+_START = re.compile(r"^(?=FROM )", re.MULTILINE)
+_NAME = re.compile(r"FROM \S+ AS (\S+)")
+_REFERENCE = re.compile(r"^(?:FROM |COPY --from=)(\S+)", re.MULTILINE)
 
 
 def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
@@ -72,7 +67,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
         with steps.step("Liste des paquets de chaque image"):
             made_of = {stage: images.name(cluster.topology, stage) for stage in images.STAGES}
             packages.record(listing, made_of)
-    for warning in tested.untested_warnings(packages.recorded(listing)):
+    for warning in freshness.untested_warnings(packages.recorded(listing)):
         console.print(f"  [yellow]![/] {plain(warning)}")
 
 
@@ -225,16 +220,16 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
 
     This is redone when a later bundle replaces an image, whose name changes only with docker/.
     """
-    verified = bundled.verified_ids()
+    verified = images.verified_ids()
     present = images.known() if verified else set()
     brought = {
         stage: images.bundle_name(stage, own=images.suffix(cluster.settings))
         for stage in images.STAGES
     }
     for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
-        origin = bundled.require_verified(brought[stage], verified)
+        origin = images.require_verified(brought[stage], verified)
         mine = images.name(cluster.topology, stage)
-        if mine not in present or origin != bundled.bundle_origin(mine):
+        if mine not in present or origin != images.bundle_origin(mine):
             with steps.step(f"Image {stage}, du bundle"):
                 engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
 
@@ -321,3 +316,31 @@ def _requirement(wheel: Path) -> str:
     project, version = wheel.name.split("-")[:2]
     digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
     return f"{project}=={version} --hash=sha256:{digest}\n"
+
+
+class Dockerfile:
+    """A multi-stage Dockerfile whose stages all have a name.
+
+    Docker's classic builder runs every stage that precedes ``--target``, needed or not. Giving each
+    build only the stages that it needs lets several images be built at once.
+    """
+
+    def __init__(self, text: str) -> None:
+        self._header, *stages = _START.split(text)
+        self._stages: dict[str, str] = {_NAME.findall(stage)[0]: stage for stage in stages}
+
+    def needs(self, stage: str) -> set[str]:
+        """Return the stages that this one starts from or copies from."""
+        return {*_REFERENCE.findall(self._stages[stage])} & self._stages.keys()
+
+    def closure(self, stages: Iterable[str]) -> list[str]:
+        """Return these stages and all that they need, in the order of the file."""
+        wanted = {*stages}
+        for stage in reversed(self._stages):
+            if stage in wanted:
+                wanted |= self.needs(stage)
+        return [stage for stage in self._stages if stage in wanted]
+
+    def only(self, stage: str) -> str:
+        """Return a Dockerfile that builds this stage and nothing else."""
+        return self._header + "".join(self._stages[one] for one in self.closure([stage]))

@@ -8,13 +8,15 @@ image_build.py builds the images.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+import json
+from collections.abc import Container, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from citadelle.base import files
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
-from citadelle.deploy import bundled
+from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID
@@ -42,6 +44,12 @@ ARGUMENTS = {
 # The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
 # `roll`.
 EDITION = SITE / "build" / "edition"
+
+# airgap-install lists here, with their IDs, the images that it checked against what was signed.
+VERIFIED_FILE = SITE / ".citadelle-images.json"
+# The label of an image to which files were added. Its value is the ID of the bundle image that
+# lacks them, because labels are inherited: a later bundle may carry this image, files included.
+EXTENDED_LABEL = "extended"
 
 
 def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
@@ -152,7 +160,7 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
     present = present or known(_own(topology))
     own = editions(present, name(topology, "pod", ""))
     own = {one for one in own if not missing(topology, one, present)}
-    brought = editions(bundled.verified_ids(), bundle_name("pod", ""))
+    brought = editions(verified_ids(), bundle_name("pod", ""))
     latest = max({current_edition(), *own, *brought})
     return max(brought) if brought and latest not in own else latest
 
@@ -168,5 +176,68 @@ def ready(topology: Topology) -> dict[str, str]:
     own = {stage: name(topology, stage, edition) for stage in STAGES}
     asked = suffix(topology.settings)
     brought = {stage: bundle_name(stage, edition, asked) for stage in STAGES}
-    found = (own, brought if bundled.verified_ids().keys() >= set(brought.values()) else {})
+    found = (own, brought if verified_ids().keys() >= set(brought.values()) else {})
     return next((one for one in found if one and present.issuperset(one.values())), {})
+
+
+def verified_ids() -> dict[str, str]:
+    """Return the identifiers of the images that airgap-install has verified, by name."""
+    found: dict[str, str] = (
+        json.loads(VERIFIED_FILE.read_bytes()) if VERIFIED_FILE.is_file() else {}
+    )
+    return found
+
+
+def earlier_bundle_images(names: Iterable[str]) -> list[str]:
+    """Return the names of the images of earlier bundles from which these images were derived."""
+    origins, rows = {*map(bundle_origin, names)}, engine.images.identifiers().items()
+    return sorted(name for name, one in rows if one in origins and name not in verified_ids())
+
+
+def require_verified(image: str, verified: Mapping[str, str]) -> str:
+    """Return an image's ID, after checking that it is the verified one: anybody can retag."""
+    found = engine.images.get(image).id
+    if found != verified[image]:
+        raise CitadelleError(
+            f"L'image {image} n'est plus celle que airgap-install a vérifiée : relancez-le."
+        )
+    return found
+
+
+def bundle_origin(image: str) -> str | None:
+    """Return the ID of the bundle image from which this image was derived, if any."""
+    return engine.images.get(image).labels.get("bundle")
+
+
+def is_extended(image: str) -> bool:
+    """Tell whether an image has files that the bundle image it was derived from lacks."""
+    added_to = engine.images.get(image).labels.get(EXTENDED_LABEL)
+    return bool(added_to) and added_to == bundle_origin(image)
+
+
+def record_export(cluster: Cluster, place: Path) -> None:
+    """Record that an export or a bundle contains the cluster's images."""
+    image = name(cluster.topology, "pg")
+    exported = _exports(cluster) | dict.fromkeys((image, engine.images.get(image).id), str(place))
+    files.replace(cluster.home.kept_images, json.dumps(exported, indent=1).encode())
+
+
+def export_warnings(cluster: Cluster) -> Iterator[str]:
+    """Yield a French warning if the images were never exported: Debian drops old packages."""
+    if not _is_exported(name(cluster.topology, "pg"), _exports(cluster)):
+        yield (
+            "les images qui relisent ces sauvegardes ne sont gardées nulle part : sans Internet, "
+            "rien ne se restaurerait (« invoke airgap.export », ou « invoke backup.export »)"
+        )
+
+
+def _is_exported(image: str, exported: Container[str]) -> bool:
+    if image not in known() or not bundle_origin(image):
+        return image in exported
+    # Compare by ID, because the image of an earlier bundle may have had the same name.
+    return not is_extended(image) or engine.images.get(image).id in exported
+
+
+def _exports(cluster: Cluster) -> dict[str, str]:
+    path = cluster.home.kept_images
+    return dict(json.loads(path.read_bytes())) if path.is_file() else {}

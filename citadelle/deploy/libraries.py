@@ -12,7 +12,7 @@ from packaging.version import Version
 
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined
-from citadelle.deploy import bundled
+from citadelle.deploy import images
 
 # A database loads the library of its own extension version, but Debian ships only the latest.
 TIMESCALEDB = re.compile(r"(/usr/lib/postgresql/\d+/lib)/timescaledb-(\d+(?:\.\d+)+)\.so")
@@ -53,6 +53,6 @@ def keep_timescaledb(image: str, others: Iterable[str]) -> list[str]:
                 file.chmod(0o644)
                 lines.append(f"COPY {number} {path}")
             Path(scratch, "Dockerfile").write_text("\n".join(lines), encoding="utf-8")
-            labels = {bundled.EXTENDED_LABEL: bundled.bundle_origin(image) or ""}
+            labels = {images.EXTENDED_LABEL: images.bundle_origin(image) or ""}
             engine.images.build(Path(scratch), image, labels=labels)
     return [PurePosixPath(path).name for path in sources]

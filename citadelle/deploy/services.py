@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 from citadelle import pki
 from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import HOME_VARIABLE, ROOT
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 
@@ -23,3 +26,31 @@ def write_pg_service(cluster: Cluster) -> Path:
     )
     files.replace(path, text.encode(), 0o644)
     return path
+
+
+def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
+    """Write the systemd service and timer that renew certificates, and return their paths."""
+    values = {
+        "cluster": cluster.name,
+        # The owner of .env, not the caller: under sudo, root would run another account's files.
+        "user": cluster.home.env_file.stat().st_uid,
+        "home": _quoted(f"{HOME_VARIABLE}={cluster.home.path}"),
+        "root": str(ROOT).replace("%", "%%"),
+        "python": _quoted(sys.executable),
+    }
+    paths = [folder / f"{cluster.name}-certs.{kind}" for kind in ("service", "timer")]
+    try:
+        for path in paths:
+            text = render.template(f"systemd/certs{path.suffix}.j2", **values)
+            files.replace(path, text.encode(), 0o644)
+    except PermissionError:
+        raise CitadelleError(
+            f"{folder} : accès refusé. « invoke certs.timer --to build », puis copiez-y les deux "
+            "fichiers avec sudo."
+        ) from None
+    return paths
+
+
+def _quoted(text: str) -> str:
+    """Quote one word for a unit file (systemd.syntax(7); % starts a specifier)."""
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") + '"'

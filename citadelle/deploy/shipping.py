@@ -14,7 +14,7 @@ from typing import IO
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import POLL_SECONDS, Steps
 from citadelle.clients import engine
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 SHIP_SECONDS = engine.images.SECONDS
 # An image's layers and labels identify it on any engine. Its ID does not: that is the digest of the

@@ -19,10 +19,10 @@ from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.confined import labels
-from citadelle.lab.load.ledger import Entry, WriteOutcome
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.primary import LedgerTable
 from citadelle.lab.load.run import running
+from citadelle.lab.load.verdict import Entry, WriteOutcome
 from citadelle.lab.report import writer
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster

@@ -11,7 +11,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names
 from citadelle.model.settings import Settings
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # This is the lookup that docker/pod/resolver.py makes. getent exits with 2 for "not found".
 LOOKUP = 'getent --service=dns ahostsv4 "$1" || [ $? = 2 ]'

@@ -21,8 +21,7 @@ from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
 from citadelle.model.topology import Topology, credentials
-from citadelle.model.topology.inventory import NODE, refusal
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, NODE, Machine, refusal
 from citadelle.model.topology.roles import UID, Role
 
 # This matches the name and the PID of a listening process in the output of ss(8).

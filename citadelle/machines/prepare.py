@@ -10,8 +10,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine, ssh, tunnel
-from citadelle.clients.sudo import Sudo
-from citadelle.model.topology.machine import Machine
+from citadelle.clients.ssh import Sudo
+from citadelle.model.topology.inventory import Machine
 
 SCRIPTS, SCRIPT = ROOT / "scripts", "install_local_tools.sh"
 NOTHING = "Rien à faire"

@@ -21,7 +21,7 @@ from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
 from citadelle.model.settings import KINDS
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Test clusters take their subnets from 10.208.0.0/16 instead (lab/sandbox.py).
 SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))

@@ -13,7 +13,7 @@ from citadelle.deploy.containers import RUNNING
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C; export PATH LC_ALL\n"
 ADDRESSES = PATH + "ip -o -4 address"

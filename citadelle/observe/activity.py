@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.base.signals import uninterrupted
-from citadelle.clients import confined, engine, postgres, programs
+from citadelle.clients import confined, engine, jobs, postgres
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
 
-PROGRAM = programs.program_command("tools/top.py")
+PROGRAM = jobs.program_command("tools/top.py")
 # The superuser's reads are audited, which would add about thirty long lines at each refresh. They
 # are turned off as for Patroni (config/postgresql/schema.sql.j2); the connection is still logged.
 UNAUDITED = "-c pgaudit.log=ddl,role"

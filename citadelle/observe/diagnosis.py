@@ -5,10 +5,21 @@ The evidence comes from the keys in etcd, the containers' logs, and queries on t
 
 from __future__ import annotations
 
+import json
+import re
+import textwrap
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
 
-from citadelle.clients.dcs import QUARANTINE, Keys
-from citadelle.clients.etcd import Member
+from citadelle.backup.repository import format_time
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import duration
+from citadelle.base.progress import printable
+from citadelle.clients import engine, postgres
+from citadelle.clients.etcd import QUARANTINE, Keys, Member
+from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
 
 # `up` writes this to /sync while it looks for the most advanced node, so that Patroni promotes
@@ -16,6 +27,55 @@ from citadelle.model.topology import Topology
 NOBODY = "(personne)"
 PAUSED = "personne n'est promu, Patroni est en pause : « invoke patronictl --arguments resume »"
 ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve le primaire"
+
+LOG_LINES, ERROR_WIDTH = 400, 240
+# Two minutes of log are enough for a running container: PostgreSQL is restarted every few seconds.
+RECENT_LOG = "2m"
+# The alternatives match etcd; Patroni, PgBouncer, and PostgreSQL before its log is open; HAProxy;
+# pgBackRest; PostgreSQL's tools; and Python.
+FATAL_LINE = re.compile(
+    r"(?:^panic: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: |\bP00 +ERROR: |pg_\w+: error: "
+    r"|^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
+)
+# These errors only result from another error, a start, a stop or the loss of the primary.
+SECONDARY_ERRORS = re.compile(
+    "the database system is|administrator command|Fatal errors found|postmaster exit"
+    "|Error\\(s\\) found|Connection refused|No route to host|timed out|timeout|EOF detected"
+    "|closed the connection|closed unexpectedly|end-of-streaming"
+)
+REMEDIES = (
+    ("No space left|quota exceeded", "faites de la place sur son disque"),
+    ("Read-only file system|Input/output error", "vérifiez son disque"),
+    ("Permission denied", "corrigez les droits de ce fichier, puis « invoke restart {node} »"),
+    ("certificate|x509", "« invoke certs up »"),
+    ("out of memory|allocate memory|shared memory", "donnez-lui de la mémoire (« invoke tune »)"),
+    ("already in use", "libérez ce port, ou changez-le dans .env, puis « invoke up »"),
+    ("configuration|parameter|parsing|config :", "corrigez .env, puis « invoke up »"),
+)
+DAMAGED = re.compile(
+    r"corrupt|invalid|checksum|crc|mismatch|\bwal|snap|page|database|checkpoint|out of range"
+    r"|could not read|removed|bootstrapped|bolt|backend",
+    re.IGNORECASE,
+)
+
+QUERY_SECONDS, MAX_SHOWN = 6, 5
+# This finds transactions with over 64 writing subtransactions: a standby that starts gets no
+# snapshot until they end.
+OVERFLOWED = """
+SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
+  usename, extract(epoch FROM clock_timestamp() - xact_start)) ORDER BY xact_start), '[]')
+FROM pg_stat_get_backend_idset() AS id, pg_stat_get_backend_subxact(id), pg_stat_activity
+WHERE subxact_overflowed AND pid = pg_stat_get_backend_pid(id) AND xact_start IS NOT NULL;
+"""
+EXPIRING = f"""
+SELECT coalesce(json_agg(json_build_array(rolname, extract(epoch FROM rolvaliduntil))
+  ORDER BY rolvaliduntil), '[]')
+FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days'
+  AND rolname <> '{LOADER}';
+"""  # noqa: S608  # a constant
+UNREADABLE = (
+    "find -L /var/lib/citadelle/pgdata -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
+)
 
 
 def causes(topology: Topology, keys: Keys) -> Iterator[str]:
@@ -141,3 +201,112 @@ def better_etcd_leader(topology: Topology, primary: str, members: Sequence[Membe
 
 def _fits(topology: Topology, member: str, primary: str) -> bool:
     return not topology.is_remote(member) and not topology.share_rack(member, primary)
+
+
+def last_error(log: str) -> str:
+    """Return the last fatal error of a log, or an empty string."""
+    errors = (_fatal_error(line) for line in reversed(log.splitlines()))
+    found = next((error for error in errors if error and not SECONDARY_ERRORS.search(error)), "")
+    return printable(textwrap.shorten(found, ERROR_WIDTH, placeholder="…"))
+
+
+def _fatal_error(line: str) -> str:
+    try:
+        row = json.loads(line)
+    except ValueError:
+        return found[1] if (found := FATAL_LINE.search(line)) else ""
+    if not isinstance(row, dict):
+        return ""
+    if row.get("level") in ("fatal", "panic"):
+        return ": ".join(str(row[name]) for name in ("msg", "error") if name in row)
+    # Ignore FATAL errors of client backends, because a client controls part of their text.
+    own = row.get("backend_type") in ("startup", "postmaster", "walreceiver", "checkpointer")
+    severity = row.get("error_severity")
+    return str(row.get("message")) if severity == "PANIC" or (own and severity == "FATAL") else ""
+
+
+def remedy_for(error: str, node: str, *, has_data: bool) -> str:
+    """Return the advice for a fatal error, in French."""
+    for pattern, text in REMEDIES:
+        if re.search(pattern, error, re.IGNORECASE):
+            return text.format(node=node)
+    if has_data and DAMAGED.search(error):
+        return f"« invoke node.rebuild {node} » le recopie des autres"
+    return f"« invoke logs --node {node} »"
+
+
+def startup_failures(
+    topology: Topology, states: Mapping[str, str], inspected: Mapping[str, engine.Container]
+) -> Iterator[str]:
+    """Yield, for each container that fails by itself, its error and the remedy."""
+    for container in topology.containers:
+        name, node = container.name, container.node
+        if states[name] == "healthy" or name not in inspected:
+            continue
+        state = inspected[name]
+        if state.oom_killed and not state.running:
+            yield f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
+        # This leaves out containers that were stopped, killed or paused.
+        elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
+            since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
+            if error := _logged_error(topology, name, since):
+                advice = remedy_for(error, node, has_data=name in (*topology.pg, *topology.etcd))
+                yield f"{name} ne démarre pas ({error}) : {advice}"
+
+
+def _logged_error(topology: Topology, name: str, since: str) -> str:
+    for writer in (f"{name}-log", name) if name in topology.pg else (name,):
+        with suppress(CitadelleError):
+            if error := last_error(engine.logs(topology.container(writer), since, LOG_LINES)):
+                return error
+    return ""
+
+
+def _primary_rows(topology: Topology, leader: str, sql: str) -> list[Any]:
+    try:
+        return [*json.loads(postgres.run_sql(topology, leader, sql, seconds=QUERY_SECONDS))]
+    except CitadelleError:  # a primary that does not answer is reported elsewhere
+        return []
+
+
+def blocking_transactions(
+    topology: Topology, leader: str, starting: Sequence[str]
+) -> Iterator[str]:
+    """Yield, in French, the transactions that these replicas wait for."""
+    for pid, _, database, role, seconds in _primary_rows(topology, leader, OVERFLOWED)[:MAX_SHOWN]:
+        yield printable(
+            f"{', '.join(starting)} attend, pour s'ouvrir, la fin d'une transaction de plus de 64 "
+            f"savepoints sur {leader} : base {database}, rôle {role}, depuis {duration(seconds)}, "
+            f"pid {pid}. Attendez-la, ou terminez-la (« invoke top »)"
+        )
+
+
+def expiring_passwords(topology: Topology, leader: str) -> list[str]:
+    """Return, in French, the roles whose password has expired, or soon will."""
+    found, now = [], datetime.now(UTC)
+    for role, seconds in _primary_rows(topology, leader, EXPIRING):
+        end = datetime.fromtimestamp(max(float(seconds), 0), UTC)
+        day = format_time(end, topology.settings)
+        state = f"expire le {day}"
+        if end <= now:
+            state = f"a expiré le {day}, d'où « SASL authentication failed »"
+        advice = (
+            "changez expires dans databases.yml puis « invoke up », ou ALTER ROLE … VALID UNTIL"
+        )
+        found.append(printable(f"le rôle {role} {state} : {advice}"))
+    return found
+
+
+def unreadable_files(topology: Topology, leader: str) -> list[str]:
+    """Return, in French, the unreadable files that would fail a copy or a backup of the primary."""
+    with suppress(CitadelleError):
+        script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"
+        output = engine.execute(
+            topology.container(leader), "sh", "-c", script, seconds=QUERY_SECONDS
+        )
+        return [
+            f"{leader} ne peut pas lire {printable(line.partition(' ')[2])}, dans ses données : ni "
+            "sauvegarde, ni copie, ni pg_rewind. Sortez-en ce fichier, ou corrigez ses droits"
+            for line in output.splitlines()
+        ]
+    return []

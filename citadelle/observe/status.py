@@ -8,18 +8,18 @@ from contextlib import suppress
 from dataclasses import replace
 
 from citadelle import pki
-from citadelle.backup import backups, drilled, mirror, repository, vault
+from citadelle.backup import backups, mirror, repository, vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
-from citadelle.clients import connect, dcs, engine, lag, pgbouncer
+from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, freshness
-from citadelle.machines import hardening, survey, vip
+from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis, fatal, primary
+from citadelle.observe import diagnosis
 from citadelle.observe.operations import maintenance_state, upgrade_state
 from citadelle.observe.snapshot import CLOSED, Status
 from citadelle.pki import overlap
@@ -46,7 +46,7 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     return Status(
         maintenance=state,
         topology=cluster.topology,
-        causes=[*primary.blocking_transactions(cluster.topology, leader, starting)]
+        causes=[*diagnosis.blocking_transactions(cluster.topology, leader, starting)]
         if leader and starting
         else [],
         ca=str(shown),
@@ -71,21 +71,23 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
     poolers = [p for p in cluster.pgbouncer if seen.containers[p] == "healthy"]
     with ThreadPoolExecutor() as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
-        seconds = pool.submit(lag.replica_lag, cluster.topology, seen.leader)
+        seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         held = pool.submit(_paused_databases, cluster, poolers)
         asked = [seen.leader] if seen.leader else []
-        files = [pool.submit(primary.unreadable_files, cluster.topology, node) for node in asked]
-        roles = [pool.submit(primary.expiring_passwords, cluster.topology, node) for node in asked]
+        files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
+        roles = [
+            pool.submit(diagnosis.expiring_passwords, cluster.topology, node) for node in asked
+        ]
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved = kept.result()
     try:
-        keys = dcs.read_keys(cluster)
+        keys = etcd.read_keys(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
     except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
-        keys, causes = dcs.Keys(), [diagnosis.ETCD_LOST] if blank else []
+        keys, causes = etcd.Keys(), [diagnosis.ETCD_LOST] if blank else []
     return replace(
         seen,
         seconds=seconds.result(),
@@ -117,7 +119,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
             *diagnosis.repairs(cluster.topology, keys),
             *(line for found in roles for line in found.result()),
             *upgrade_state.warnings(cluster.home),
-            *drilled.drill_warnings(saved),
+            *backups.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *overlap.unfinished(cluster.home),
             *service.unfinished(cluster.home),
@@ -136,8 +138,8 @@ def _failures(seen: Status) -> Iterator[str]:
         answering = [one for one in seen.topology.machines if one.name not in seen.silent]
         with suppress(CitadelleError):
             for machine, facts in engine.each(answering, survey.facts_of).items():
-                yield from (f"{machine.name} : {one}" for one in hardening.network_problems(facts))
-    yield from fatal.startup_failures(seen.topology, seen.containers, seen.inspected)
+                yield from (f"{machine.name} : {one}" for one in survey.network_problems(facts))
+    yield from diagnosis.startup_failures(seen.topology, seen.containers, seen.inspected)
 
 
 def _refusals(

@@ -21,7 +21,7 @@ from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
-from citadelle.clients import programs, streams
+from citadelle.clients import jobs, streams
 from citadelle.clients.confined import Confined, Volume
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
@@ -35,7 +35,7 @@ REFUSED = ("28", "42501")
 # Entries are recognised by their source file, because anybody can log "AUDIT:" with RAISE LOG.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
-SEARCH = programs.program_command("log/log_files.py")
+SEARCH = jobs.program_command("log/log_files.py")
 AGO = re.compile(r"(\d{1,4})([hj])")
 # An operator's superuser session has an application_name with this prefix. The name is taken from
 # the login entry, which a later SET cannot change.

@@ -6,7 +6,7 @@ certs.check`` reports and what stops ``invoke up``.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -17,10 +17,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.certificate_specs import PLANES, certificates
-from citadelle.pki import checks, foreign, policy, store
-from citadelle.pki.checks import first_of_each
-from citadelle.pki.issuer import Issued, Issuer
+from citadelle.model.settings import Settings
+from citadelle.model.topology.certificate_specs import PLANES, CertificateSpec, certificates
+from citadelle.pki import checks, policy, store
+from citadelle.pki.checks import DiskState, authority_name, first_of_each
+from citadelle.pki.policy import Pair, Validity
 from citadelle.pki.site import folder, judgment, service
 from citadelle.pki.site.folder import clients_file, trust_file
 from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
@@ -82,8 +83,8 @@ def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
             if ends[key] == ends[plane, AUTHORITY]:
                 del due[key]
     _refuse_to_orphan(cluster.home, [p for p in due.values() if p.name == AUTHORITY], disk.now)
-    foreign.refuse_foreign(cluster.home, [key for key in due if key[1] == AUTHORITY])
-    for key in foreign.foreign_certificates(cluster.home, due):
+    checks.refuse_foreign(cluster.home, [key for key in due if key[1] == AUTHORITY])
+    for key in checks.foreign_certificates(cluster.home, due):
         del due[key]
     return _issue(cluster, disk, due, PLANES)
 
@@ -113,7 +114,7 @@ def renewal_warnings(cluster: Cluster, now: datetime | None = None) -> list[str]
     ]
     return [
         *authorities,
-        *foreign.foreign_certificates(cluster.home, due).values(),
+        *checks.foreign_certificates(cluster.home, due).values(),
         *judgment.warnings(cluster, now),
     ]
 
@@ -126,7 +127,7 @@ def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
     for plane in planes:
         if disk.authorities[plane].pair is None:
             raise CitadelleError(f"{disk.authorities[plane].problems[0]}. Rien n'a été écrit.")
-    foreign.refuse_foreign(cluster.home, due)
+    checks.refuse_foreign(cluster.home, due)
     return _issue(cluster, disk, due, planes)
 
 
@@ -149,7 +150,7 @@ def require_own(cluster: Cluster, now: datetime | None = None) -> None:
     found = checks.find_problems(checks.read(cluster, now), 0, 0)
     if not found:
         return
-    foreign.refuse_foreign(cluster.home, first_of_each(found))
+    checks.refuse_foreign(cluster.home, first_of_each(found))
     if all(problem.kind is Kind.MISSING for problem in found):
         raise CitadelleError(f"{ABSENT} ({_shortened([p.file for p in found])})")
     lines = [str(problem) for problem in first_of_each(found).values()]
@@ -294,3 +295,56 @@ def _refusal(home: Home, problem: Problem, unexpired: list[str]) -> str:
 
 def _serials(home: Home) -> set[int]:
     return {c.serial_number for plane in PLANES for _, c in store.certificates(home, plane)}
+
+
+@dataclass(frozen=True)
+class Issued:
+    """A certificate just written, and why (French)."""
+
+    plane: str
+    name: str
+    file: str
+    reason: str
+
+
+@dataclass(frozen=True)
+class Issuer:
+    """An issuer of the certificates in ``due``, which is keyed by plane and name."""
+
+    home: Home
+    settings: Settings
+    disk: DiskState
+    due: dict[tuple[str, str], Problem]
+    serials: set[int]
+
+    def plane(self, plane: str) -> Iterator[Issued]:
+        """Issue what is due on a plane, its authority first."""
+        authority = None if (plane, AUTHORITY) in self.due else self.disk.authorities[plane].pair
+        if authority is None:
+            authority = self._authority(plane)
+            yield self._write(plane, AUTHORITY, authority)
+        for spec in self.disk.leaves:
+            if spec.plane == plane and (plane, spec.name) in self.due:
+                yield self._write(plane, spec.name, self._leaf(spec, authority))
+
+    def _authority(self, plane: str) -> Pair:
+        name = authority_name(self.settings.cluster_name, plane)
+        validity = Validity.of(self.disk.now, self.settings.ca_days)
+        return policy.new_authority(name, validity, self._serial())
+
+    def _leaf(self, spec: CertificateSpec, authority: Pair) -> Pair:
+        limit = authority.certificate.not_valid_after_utc
+        validity = Validity.of(self.disk.now, self.settings.cert_days, limit)
+        return policy.new_leaf(spec, authority, validity, self._serial())
+
+    def _serial(self) -> int:
+        """Reserve and return a serial that no certificate on disk has (RFC 5280, 4.1.2.2)."""
+        while (serial := x509.random_serial_number()) in self.serials:
+            continue
+        self.serials.add(serial)
+        return serial
+
+    def _write(self, plane: str, name: str, pair: Pair) -> Issued:
+        store.write(self.home, plane, name, pair)
+        file = f"{store.directory(self.home, plane)}/{name}.crt"
+        return Issued(plane, name, file, self.due[plane, name].reason)

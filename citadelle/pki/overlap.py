@@ -20,7 +20,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
-from citadelle.pki import foreign, policy, store
+from citadelle.pki import checks, policy, store
 from citadelle.pki.checks import authority_name
 from citadelle.pki.policy import Validity
 from citadelle.pki.site import judgment, service
@@ -104,6 +104,6 @@ def retire(cluster: Cluster, plane: str) -> None:
 
 
 def _refuse_foreign(home: Home, plane: str) -> None:
-    foreign.refuse_foreign(
+    checks.refuse_foreign(
         home, [(plane, path.stem) for path in sorted((home.pki / plane).glob("*.crt"))]
     )

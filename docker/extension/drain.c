@@ -5,7 +5,7 @@
  * transaction starts. Here, a marked session first ends at its next check, which the application's
  * pool expects; after citadelle.drain_grace, it also ends rather than start a transaction. The
  * superuser marks one with SET LOCAL citadelle.drain = pid, until that transaction ends
- * (citadelle/apply/switchover/sessions.py).
+ * (citadelle/apply/switchover/drain.py).
  */
 #include "postgres.h"
 

@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from citadelle.airgap import dnf, rpms
+from citadelle.airgap.repositories import Target
 from citadelle.airgap.rpms import Request, Resolution
-from citadelle.airgap.target import Target
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import image_build

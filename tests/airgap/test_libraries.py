@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
-from citadelle.deploy import images, kept_images, libraries
+from citadelle.deploy import images, libraries
 from tests.unit import factory
 
 
@@ -28,14 +28,14 @@ def test_kept_library_needs_a_new_export(cluster, image, tmp_path):
         engine.images.build(tmp_path, mine, labels={"bundle": version})
 
     install("2.9.0")
-    kept_images.record_export(cluster, tmp_path)
+    images.record_export(cluster, tmp_path)
     engine.images.tag(mine, earlier)
     install("2.19.3")
-    assert not [*kept_images.export_warnings(cluster)]
+    assert not [*images.export_warnings(cluster)]
 
     libraries.keep_timescaledb(mine, [earlier])
 
     assert libraries.names(mine, "17") == {"timescaledb-2.9.0", "timescaledb-2.19.3"}
-    assert "invoke backup.export" in "".join(kept_images.export_warnings(cluster))
-    kept_images.record_export(cluster, tmp_path)
-    assert not [*kept_images.export_warnings(cluster)]
+    assert "invoke backup.export" in "".join(images.export_warnings(cluster))
+    images.record_export(cluster, tmp_path)
+    assert not [*images.export_warnings(cluster)]

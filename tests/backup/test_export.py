@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from citadelle.backup import export
-from citadelle.backup.export_set import ExportSet
+from citadelle.backup.export import ExportSet
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import image_build, images

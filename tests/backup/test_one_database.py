@@ -19,7 +19,7 @@ from citadelle.databases import accounts, declared, state
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import one_database, side_copy
 from citadelle.recovery.restore.copies import Request
-from citadelle.recovery.restore.swap import Swap
+from citadelle.recovery.restore.one_database import Swap
 from tests.operator import invoke
 
 BASE, OWNER, PASSWORD = "DPI-Prod", "marie.dupont", secrets.token_hex(16)

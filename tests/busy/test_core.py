@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from citadelle.apply import served_certificates
+from citadelle.apply import reload
 from citadelle.apply.plan import planner
 from citadelle.backup import repository
 from citadelle.clients import connect
@@ -58,9 +58,7 @@ def test_reload_cuts_nobody(mixed, under_load):
     assert shown(cluster, "work_mem") == {"9MB"}
     assert "work_mem = 9MB" in said[0]
     assert [
-        p
-        for c in cluster.topology.containers
-        if (p := served_certificates.outdated_listener(cluster, c))
+        p for c in cluster.topology.containers if (p := reload.outdated_listener(cluster, c))
     ] == []
 
 

@@ -19,7 +19,7 @@ from citadelle.lab.load import load
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
-from citadelle.recovery.upgrade import rehearsal, reindex, relaunch, upgrade
+from citadelle.recovery.upgrade import pg_upgrade, rehearsal, relaunch, upgrade
 from tests.resilience._clients import served
 
 # As long as the clients' load lasts: who comes while all wait has the time of a login.
@@ -121,7 +121,7 @@ def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[objec
     run = partial(postgres.run_sql, cluster.topology, str(Patroni(cluster).leader()))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(collations, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
-        indexes, others = reindex.reindex_and_analyze(
+        indexes, others = pg_upgrade.reindex_and_analyze(
             lambda sql, name: run(sql, database=name), print
         )
     with connect.connection(cluster, "rw") as connection:

@@ -7,7 +7,7 @@ import json
 import psycopg
 import pytest
 
-from citadelle.audit.controls import people
+from citadelle.audit.controls import hba
 from tests.current import _former
 from tests.operator import invoke, started
 from tests.probes import audit
@@ -205,7 +205,7 @@ def test_an_empty_limit_opens_nothing(site):
 
     site.apply(blank.replace("networks:", ""))
     site.apply(blank)
-    assert not people.ROLE_LIMITS_CONTROL.check(site.cluster).ok
+    assert not hba.ROLE_LIMITS_CONTROL.check(site.cluster).ok
 
 
 def test_scripts_read_json(site):

@@ -14,8 +14,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS, Topology
 from tests.laboratory import NAMES, PG
 from tests.objects import named
 from tests.operator import change_env, invoke
@@ -23,7 +22,7 @@ from tests.operator import change_env, invoke
 PROMOTABLE = "promotable_without_loss"
 # Nobody writes, and every node is on one machine: a lag beyond would be a wrong measure.
 AT_REST_SECONDS = 5
-# A lag is unknown for a moment (citadelle/clients/lag.py): while something is left to replay and
+# A lag is unknown for a moment (citadelle/clients/postgres.py): while something is left to replay and
 # none was ever measured, or when a busy primary did not tell in time.
 LAGS_SECONDS = 15.0
 

@@ -10,14 +10,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.deploy import bundled, debian, images, shipping
+from citadelle.deploy import debian, images, shipping
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import HERE
+from citadelle.model.topology.inventory import HERE
 from tests.engine import _bundles, _testing
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
 from tests.machine import Machine
 
-VERIFIED = f"{TARGET}/{bundled.VERIFIED_FILE.name}"
+VERIFIED = f"{TARGET}/{images.VERIFIED_FILE.name}"
 
 
 def run(machine: Machine, image: str, *argv: str) -> str:

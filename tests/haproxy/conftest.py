@@ -10,8 +10,7 @@ import pytest
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
-from citadelle.model.topology.endpoints import Endpoint
+from citadelle.model.topology import Endpoint, Topology
 from tests.laboratory import HAPROXY
 
 Connect = Callable[..., psycopg.Connection[Any]]

@@ -14,8 +14,7 @@ from collections.abc import Iterator
 import psycopg
 import pytest
 
-from citadelle.model.topology import Topology
-from citadelle.model.topology.endpoints import Endpoint
+from citadelle.model.topology import Endpoint, Topology
 from tests.haproxy.conftest import Connect
 from tests.laboratory import HAPROXY
 from tests.probes import postgres, proxy, tls

@@ -21,7 +21,7 @@ from citadelle.clients.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
 from citadelle.lab import sandbox
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.machines import preflight
 from citadelle.model import env

@@ -13,7 +13,7 @@ import pytest
 from citadelle.base import files
 from citadelle.base.progress import Steps, wait_until
 from citadelle.base.workspace import Home
-from citadelle.clients import sudo, tunnel
+from citadelle.clients import ssh, tunnel
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import prepare
 from citadelle.model import env
@@ -102,7 +102,7 @@ def install(lab: Laboratory, *names: str) -> None:
     for name in names:
         lab.hosts[name].sh(f"usermod -aG docker {ACCOUNT}")
         tunnel.close(lab.machine(name))
-    prepare.install(sudo.obtain_sudo(map(lab.machine, names), lambda _: PASSWORD), Steps())
+    prepare.install(ssh.obtain_sudo(map(lab.machine, names), lambda _: PASSWORD), Steps())
 
 
 def reinstall(lab: Laboratory, name: str) -> None:

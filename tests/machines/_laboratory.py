@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
-from citadelle.model.topology import machine
+from citadelle.model.topology import inventory
 from tests.machine import child, held
 from tests.machines._server import ACCOUNT, Server
 
@@ -66,9 +66,9 @@ class Laboratory:
             "TMPDIR": str(self.temporary),
         }
 
-    def machine(self, name: str) -> machine.Machine:
+    def machine(self, name: str) -> inventory.Machine:
         """Return a machine as the operator describes it."""
-        return machine.Machine(name, ssh=name, address=str(self.hosts[name].address))
+        return inventory.Machine(name, ssh=name, address=str(self.hosts[name].address))
 
     def _plug_operator(self) -> None:
         space = child(self.switch.pid)

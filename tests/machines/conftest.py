@@ -12,7 +12,7 @@ from citadelle.base.progress import wait_until
 from citadelle.lab import sandbox
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 from tests import operator
 from tests.machines._cluster import (
     BACK_SECONDS,

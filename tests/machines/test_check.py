@@ -11,7 +11,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine, tunnel
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 from tests import operator
 from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, Server

@@ -17,8 +17,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply.nodes import etcd_leader
-from citadelle.audit.controls.vip import VIP_CONTROLS
+from citadelle.apply.nodes import etcd_member
+from citadelle.audit.controls.containers import VIP_CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
@@ -213,7 +213,7 @@ def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -
 def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) -> None:
     """The client writes again in time, under its own address; srv1 has the primary too."""
     primary(served, "pg1")
-    etcd_leader.transfer_leadership(served, "etcd2")
+    etcd_member.transfer_leadership(served, "etcd2")
     wait_until(
         lambda: None if status.observe(served).failover_candidates else "personne ne surveille pg1",
         "Un successeur",

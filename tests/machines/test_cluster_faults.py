@@ -9,13 +9,13 @@ from __future__ import annotations
 import pytest
 
 from citadelle import pki
-from citadelle.apply.nodes import etcd_leader, join
+from citadelle.apply.nodes import etcd_member, join
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
@@ -48,7 +48,7 @@ def test_parted_machines(lab: Laboratory, cluster: Cluster, chief: str) -> None:
     Nobody takes over either, unless the primary's machine also loses etcd's leader that way.
     """
     primary(cluster, "pg1")
-    etcd_leader.transfer_leadership(cluster, chief)
+    etcd_member.transfer_leadership(cluster, chief)
     one, other = lab.hosts["srv1"], lab.hosts["srv2"]
     route = ("blackhole", f"{other.address}/32")
     with running(cluster, LoadPlan(threads=4, path="pooled", pause_seconds=0.05)) as load:
@@ -69,7 +69,7 @@ def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
     With etcd's leader elsewhere, where every command leaves it.
     """
     primary(cluster, "pg2")
-    etcd_leader.transfer_leadership(cluster, "etcd1")
+    etcd_member.transfer_leadership(cluster, "etcd1")
     wait_until(
         lambda: (
             None if status.observe(cluster).failover_candidates else "personne ne surveille pg2"

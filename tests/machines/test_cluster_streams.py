@@ -6,7 +6,7 @@ import time
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, namespace, pipes
+from citadelle.clients import engine, namespace, streams
 from citadelle.clients.confined import Confined
 
 CONTENT = random.Random(50).randbytes(8 << 20)  # noqa: S311  # no secret
@@ -24,7 +24,7 @@ def test_stream_is_whole(cluster, node, way):
     received = bytearray()
 
     def read():
-        with pipes.pipe_through("cat", line, lambda entry: entry.write(CONTENT)) as lines:
+        with streams.pipe_through("cat", line, lambda entry: entry.write(CONTENT)) as lines:
             for number, one in enumerate(lines):
                 received.extend(one)
                 time.sleep(0 if number % 1000 else 0.05)

@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, operator_lock, ssh, tunnel
 from citadelle.machines import survey
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 from tests.machines._laboratory import Laboratory
 
 # More at a time than sshd lets anybody begin (MaxStartups 10) or have (MaxSessions 4).

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 
-from citadelle.machines import matrix, reach
+from citadelle.machines import fitness, matrix
 from citadelle.model.network.firewall import OpenPort
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 from tests.machines._laboratory import Laboratory
 
 PORT = 12379
@@ -16,11 +16,11 @@ def test_firewalld(lab: Laboratory, machines: list[Machine]) -> None:
     """Who is not named is dropped."""
     target, friend, stranger = machines[:3]
     listener = OpenPort(target, PORT, "etcd1", (friend, stranger), "mTLS")
-    assert reach.blocked_flows([listener], {target: {PORT}}) == []
+    assert fitness.blocked_flows([listener], {target: {PORT}}) == []
 
     host = lab.hosts[target.name]
     host.sh(matrix.firewalld([dataclasses.replace(listener, sources=(friend,))]))
     try:
-        assert reach.blocked_flows([listener], {target: {PORT}}) == [(stranger, listener)]
+        assert fitness.blocked_flows([listener], {target: {PORT}}) == [(stranger, listener)]
     finally:
         host.sh("rm /etc/firewalld/direct.xml; firewall-cmd --reload")

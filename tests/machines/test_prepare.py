@@ -6,9 +6,9 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import engine, sudo, tunnel
+from citadelle.clients import engine, ssh, tunnel
 from citadelle.machines import prepare, survey
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 from tests.machines._cluster import reinstall
 from tests.machines._server import ACCOUNT, PASSWORD
 
@@ -33,7 +33,7 @@ def test_stopped_engine(lab, machines):
     assert [*plans] == [machine]
     assert "démarrage du démon" in plans[machine]
 
-    prepare.install(sudo.obtain_sudo(plans, lambda _: PASSWORD), Steps())
+    prepare.install(ssh.obtain_sudo(plans, lambda _: PASSWORD), Steps())
 
     assert engine.cli.docker("version", on=machine)
     journal = host.sh("journalctl --identifier=sudo")
@@ -59,9 +59,9 @@ def test_sudo(lab, machines, rule, typed, refusal):
     try:
         if refusal:
             with pytest.raises(CitadelleError, match=refusal):
-                sudo.obtain_sudo([machine], lambda _: typed)
+                ssh.obtain_sudo([machine], lambda _: typed)
         else:
-            assert sudo.obtain_sudo([machine], lambda _: typed)[machine].run("id -un") == "root"
+            assert ssh.obtain_sudo([machine], lambda _: typed)[machine].run("id -un") == "root"
     finally:
         host.sh("rm /etc/sudoers.d/zz")
 
@@ -74,7 +74,7 @@ def test_other_engine_only_without_data(lab, machines):
     volume = LocatedName("essai_data-pg9", machine)
     for name in ("Podman", "Docker"):
         asked = replace(machine, engine=name.lower())
-        roots = sudo.obtain_sudo([asked], lambda _: PASSWORD)
+        roots = ssh.obtain_sudo([asked], lambda _: PASSWORD)
         assert f"engine: {asked.engine}" in " ".join(survey.problems(survey.inspect(asked)))
         engine.volumes.create(volume, {"cluster": "essai"})
         with pytest.raises(CitadelleError, match="a ici des données"):

@@ -9,7 +9,7 @@ import yaml
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.engine import compose
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 
 PROJECT = "citadelle-boucle"
 IMAGE = f"{PROJECT}/sh:1"

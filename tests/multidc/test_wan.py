@@ -10,9 +10,9 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, namespace
-from citadelle.lab.wan import lab, line
+from citadelle.lab.wan import command, line
+from citadelle.lab.wan.command import CUT, Impairment, LinkState
 from citadelle.lab.wan.link import Link
-from citadelle.lab.wan.state import CUT, Impairment, LinkState
 from citadelle.model.cluster import Cluster
 from tests.laboratory import HAPROXY, PG
 from tests.multidc._line import CONNECT_SECONDS, Ends, Measured
@@ -40,7 +40,7 @@ def ends(arena: Cluster) -> Iterator[Ends]:
         with found.serving(*PG, *HAPROXY):
             yield found
     finally:
-        lab.off(arena)
+        command.off(arena)
 
 
 @pytest.fixture(scope="module")
@@ -62,19 +62,19 @@ class Seen:
 @pytest.fixture(scope="module")
 def slow(arena: Cluster, ends: Ends, before: Measured) -> Seen:
     """Slow the line down and look at it from everywhere."""
-    impairment = lab.slow(arena, SLOW)
+    impairment = command.slow(arena, SLOW)
     between = {
         pair: ends.measure(*pair, connections=CONNECTIONS, datagrams=DATAGRAMS)
         for pair in (*FAR, NEAR)
     }
-    state = lab.observe(arena)
+    state = command.observe(arena)
     return Seen(between, ends.from_host("pg3"), impairment, state)
 
 
 @pytest.fixture(scope="module")
 def paced(arena: Cluster, ends: Ends, slow: Seen) -> dict[tuple[str, str], float]:
     """A real transfer in both directions, on a line without loss; seconds."""
-    lab.slow(arena, Link(rate_bits=RATE))
+    command.slow(arena, Link(rate_bits=RATE))
     return {pair: ends.measure(*pair, size=SIZE).seconds for pair in PACED}
 
 
@@ -138,7 +138,7 @@ def test_dead_line_lets_everything_through(
     for node in PG:
         engine.cli.docker("kill", line.name(arena.topology, node))
     seen = ends.measure("pg1", "pg3", datagrams=DATAGRAMS)
-    problems = lab.observe(arena).problems()
+    problems = command.observe(arena).problems()
 
     assert seen.arrived == DATAGRAMS
     assert sorted(p.partition(" : ")[0] for p in problems) == sorted(PG)
@@ -146,21 +146,21 @@ def test_dead_line_lets_everything_through(
 
 def test_cut_is_silent(arena: Cluster, ends: Ends) -> None:
     """Nobody answers and nobody refuses: a connection times out; a neighbour still answers."""
-    assert lab.cut(arena).tool == CUT
+    assert command.cut(arena).tool == CUT
     start = time.monotonic()
     with pytest.raises(CitadelleError, match="timed out"):
         ends.measure(*FAR[0], connections=1)
 
     assert time.monotonic() - start >= CONNECT_SECONDS
     assert min(ends.measure(*NEAR, connections=CONNECTIONS).times) < NEAR_SECONDS
-    assert lab.observe(arena).problems() == []
+    assert command.observe(arena).problems() == []
 
 
 def test_off_restores(arena: Cluster, ends: Ends) -> None:
     """Nothing is left in a machine's namespace, and everything arrives; twice is as once."""
-    lab.cut(arena)
-    assert "pg3" in lab.off(arena)
-    assert lab.off(arena) == []
+    command.cut(arena)
+    assert "pg3" in command.off(arena)
+    assert command.off(arena) == []
     image = namespace.image(arena.topology)
     rules = namespace.run(namespace.owner(arena.topology, "pg3"), image, "nft", "list", "ruleset")
 
@@ -173,5 +173,5 @@ def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
     """A command killed between a line and its rules leaves a container: it goes too."""
     line.start_container(arena, "pg3", SLOW)
 
-    assert lab.off(arena) == ["pg3"]
+    assert command.off(arena) == ["pg3"]
     assert line.nodes(arena) == set()

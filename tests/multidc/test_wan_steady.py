@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import etcd
-from citadelle.lab.wan import lab, steady
+from citadelle.lab.wan import command, steady
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 
@@ -30,7 +30,7 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
     """A remote member that loses its leader and finds it again saw none; a new leader is one."""
     client, before = etcd.as_root(arena), steady.raft_terms(arena)
     try:
-        lab.cut(arena)
+        command.cut(arena)
         wait_until(
             lambda: (
                 None if client.counter("etcd3", "etcd_server_has_leader") == 0 else "a un leader"
@@ -39,7 +39,7 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
             etcd.QUORUM_SECONDS,
         )
     finally:
-        lab.off(arena)
+        command.off(arena)
     etcd.wait_quorum(arena)
     assert steady.raft_terms(arena) == before
 
@@ -57,10 +57,10 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
 def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
     """It does not know yet the token that another member gave."""
     try:
-        lab.slow(arena, Link(latency_ms=200))
+        command.slow(arena, Link(latency_ms=200))
         answer = etcd.as_root(arena).call("/maintenance/status", {}, ("etcd3",))
     finally:
-        lab.off(arena)
+        command.off(arena)
 
     assert int(answer["raftTerm"]) > 0
 

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.deploy.bundled import VERIFIED_FILE
-from citadelle.deploy.images import STAGES
+from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
 

@@ -9,7 +9,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.lab.faults import pairs, run
+from citadelle.lab.faults import run, soak
 from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from tests.operator import invoke
 
@@ -41,7 +41,7 @@ class Scene(FaultContext):
     def savepoints(self):
         """Keep a transaction open that has more subtransactions than a snapshot holds."""
         with closing(connect.connection(self.cluster, "rw")) as batch:
-            batch.execute(f"BEGIN; {pairs.SAVEPOINT * 100}")
+            batch.execute(f"BEGIN; {soak.SAVEPOINT * 100}")
             yield batch
 
     def rows(self):

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 
 from citadelle.apply import bootstrap
-from citadelle.clients import connect, dcs
+from citadelle.clients import connect, etcd
 from citadelle.deploy import images
 from citadelle.lab.faults import containers, processes
 from tests.confined import Confined
@@ -83,7 +83,7 @@ def test_strict_mode_waits_for_any_replica(scene):
     bootstrap.ensure_dynamic_configuration(cluster.with_settings(synchronous_strict="oui"))
     try:
         containers.kill(scene, scene.standby)
-        until(lambda: dcs.read_keys(cluster).complete == [scene.primary], "Réplica rayé")
+        until(lambda: etcd.read_keys(cluster).complete == [scene.primary], "Réplica rayé")
         scene.write("INSERT INTO kept VALUES (2)")
         containers.kill(scene, scene.remote)
         with ThreadPoolExecutor() as pool:

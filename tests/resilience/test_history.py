@@ -7,7 +7,7 @@ import pytest
 
 from citadelle.backup import backups, timelines
 from citadelle.base.progress import Steps
-from citadelle.clients import dcs, engine, pgbackrest
+from citadelle.clients import engine, etcd, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.lab import restore_drill
 from citadelle.lab.faults import containers, drills
@@ -121,7 +121,7 @@ def test_failover_while_the_repository_is_away(scene, holder):
     if holder == "former primary":
         engine.cli.docker("start", scene.container(scene.primary))
         until(
-            lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary],
+            lambda: etcd.read_keys(scene.cluster).complete[1:] == [scene.primary],
             "Réplica synchrone",
         )
         assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
@@ -140,7 +140,9 @@ def test_rewind_from_an_idle_primary(scene):
     until(lambda: scene.sql(scene.standby, start) == "t", "Changement de segment")
     engine.containers.start(scene.container(scene.primary))
 
-    until(lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    until(
+        lambda: etcd.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone"
+    )
     log = scene.log(scene.primary, since)
     assert ("pg_rewind exit code=0" in log, "attendra" in log) == (True, False)
 
@@ -158,7 +160,9 @@ def test_rewind_behind_a_long_checkpoint(scene):
     scene.wait_promoted(scene.standby)
     engine.cli.docker("start", scene.container(scene.primary))
 
-    until(lambda: dcs.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone")
+    until(
+        lambda: etcd.read_keys(scene.cluster).complete[1:] == [scene.primary], "Réplica synchrone"
+    )
     scene.write("DROP TABLE dirty")
     assert "réparation :" not in scene.log(scene.primary, since)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.apply import readiness
-from citadelle.apply.nodes import etcd_leader
+from citadelle.apply.nodes import etcd_member
 from citadelle.base.progress import Steps
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
@@ -31,9 +31,9 @@ def fits(arena: Cluster) -> bool:
 @pytest.mark.parametrize("member", ETCD)
 def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str) -> None:
     """Whoever leads, one healthy member of the preferred datacentre is in another rack."""
-    etcd_leader.transfer_leadership(arena, member)
+    etcd_member.transfer_leadership(arena, member)
     before = fits(arena)
-    etcd_leader.place_leader(arena, Steps())
+    etcd_member.place_leader(arena, Steps())
 
     assert fits(arena)
     assert not before or chief(arena) == member

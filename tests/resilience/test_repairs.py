@@ -8,12 +8,12 @@ import pytest
 from citadelle.apply.nodes import etcd_member
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import dcs, engine, etcd
+from citadelle.clients import engine, etcd
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.load import mixed_verdict
 from citadelle.machines import data_volumes
-from citadelle.recovery.dr import closed_replica
+from citadelle.recovery.dr import catch_up
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -120,7 +120,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     since = datetime.now(UTC)
     engine.cli.docker("start", *map(scene.container, replicas))
     until(lambda: all("Still starting up" in scene.log(n, since) for n in replicas), "Réplicas")
-    assert all(closed_replica.refuses_connections(scene.cluster, node) for node in replicas)
+    assert all(catch_up.refuses_connections(scene.cluster, node) for node in replicas)
 
     scene.task("failover", "--confirm", scene.task("failover", "--plan").split('"')[1])
 
@@ -164,7 +164,7 @@ def test_missing_wal_without_the_repository(scene):
     containers.kill(scene, "backup1")
     engine.cli.docker("start", scene.container(scene.standby))
 
-    until(lambda: scene.standby in dcs.read_keys(scene.cluster).complete, "Réplica synchrone")
+    until(lambda: scene.standby in etcd.read_keys(scene.cluster).complete, "Réplica synchrone")
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
 
 

@@ -10,7 +10,7 @@ from citadelle.apply import executor
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import connect, dcs, engine
+from citadelle.clients import connect, engine, etcd
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load import mixed_verdict
@@ -90,18 +90,18 @@ def test_synchronous_standby_that_opens_no_session(scene):
         scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map"
     )
 
-    until(lambda: node not in dcs.read_keys(scene.cluster).complete, "Plus synchrone")
+    until(lambda: node not in etcd.read_keys(scene.cluster).complete, "Plus synchrone")
     said = scene.task("status", code=1)
     assert ("pg_filenode.map" in said, "aucun nœud" in said) == (True, True)
 
     def repaired_under_writes():
         scene.write("UPDATE kept SET n = 1")
-        return node in dcs.read_keys(scene.cluster).complete
+        return node in etcd.read_keys(scene.cluster).complete
 
     until(repaired_under_writes, "Réparé")
     scene.wait_healthy()
     assert scene.sql(node, "TABLE public.kept") == "1"
-    assert dcs.read_keys(scene.cluster).complete == [scene.primary, node]
+    assert etcd.read_keys(scene.cluster).complete == [scene.primary, node]
 
 
 def test_damaged_etcd_member(scene):

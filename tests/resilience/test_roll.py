@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.apply import bootstrap, readiness
-from citadelle.apply.nodes import etcd_leader
+from citadelle.apply.nodes import etcd_member
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
@@ -165,7 +165,7 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
         compose.write(settled)
         readiness.wait_healthy(settled)
         if node in ETCD:
-            etcd_leader.transfer_leadership(settled, node)
+            etcd_member.transfer_leadership(settled, node)
         yield node
     finally:
         compose.write(settled)

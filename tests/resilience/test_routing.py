@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from citadelle.clients import connect, dcs
+from citadelle.clients import connect, etcd
 from citadelle.clients.haproxy import Routing, reads_from
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.catalogue import stalls
@@ -51,7 +51,8 @@ def test_no_client_reaches_a_node_in_recovery(scene):
     with replay_frozen(scene):
         containers.kill(scene, *containers.pod(scene.primary))
         until(
-            lambda: dcs.read_keys(scene.cluster).texts.get("leader") == scene.standby, "Verrou pris"
+            lambda: etcd.read_keys(scene.cluster).texts.get("leader") == scene.standby,
+            "Verrou pris",
         )
         # Several health checks.
         scene.sql(scene.standby, "SELECT pg_sleep(4)")

@@ -21,13 +21,12 @@ from citadelle.deploy import containers
 from citadelle.lab.faults import drills
 from citadelle.lab.faults.containers import kill
 from citadelle.lab.faults.fault import FaultContext
-from citadelle.lab.faults.judge import SplitBrainDetector
 from citadelle.lab.faults.outcome import within
 from citadelle.lab.faults.run import wait_for_seconds
-from citadelle.lab.faults.watch import probing
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.faults.watch import SplitBrainDetector, probing
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.wan import lab
+from citadelle.lab.wan import command
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import dr_state
@@ -171,10 +170,10 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDet
     """The link is cut, the preferred site writes on, and is given up: that is lost, and told."""
     with running(arena, LoadPlan(threads=4)) as load:
         wait_for_seconds(AROUND_SECONDS, "Charge")
-        lab.cut(arena)
+        command.cut(arena)
         wait_for_seconds(AROUND_SECONDS, "Écritures que le site distant ne reçoit pas")
         known = promote.run(arena, Steps(), REMOTE, agree, although_alive=True).takeover
-        lab.off(arena)
+        command.off(arena)
         failback.run(arena, Steps(), agree)
     seen = load.result.verdict
     lost_at = (seen.lost_first_at or 0.0, seen.lost_last_at or 0.0)

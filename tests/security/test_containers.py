@@ -10,7 +10,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.audit.control import Control
-from citadelle.audit.controls import fleet, isolation
+from citadelle.audit.controls import confinement, isolation
 from citadelle.audit.controls.containers import CONTROLS
 from citadelle.audit.controls.rights import expected_containers
 from citadelle.model.cluster import Cluster
@@ -29,7 +29,7 @@ def test_control_holds(audited: Cluster, control: Control) -> None:
 
 def test_kernel_was_asked_in_every_container(audited: Cluster) -> None:
     """A container that is not read would pass every rule about its inside."""
-    assert set(fleet.proc_states(audited)) == {
+    assert set(confinement.proc_states(audited)) == {
         row.name for row in expected_containers(audited.topology)
     }
 

@@ -15,9 +15,8 @@ from citadelle.base.progress import wait_until
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import LISTENERS, Listener, Protocol
-from citadelle.model.topology import Topology
+from citadelle.model.topology import ATTACHED, FIRST_HOST, NETWORKS, Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, NETWORKS
 from citadelle.model.topology.roles import TOOLS
 from tests.confined import Confined
 from tests.probes.tls import at_once

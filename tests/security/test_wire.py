@@ -10,11 +10,10 @@ import json
 import pytest
 
 from citadelle.base.pages import REPORTS
-from citadelle.lab.wire.summary import OBSERVED_FLOWS
-from citadelle.lab.wire.verdict import Result
+from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.flows import Flow
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 

@@ -19,7 +19,7 @@ from citadelle.clients.confined import owned
 from citadelle.clients.disk_volumes import store
 from citadelle.deploy import disk_checks, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 from tests.confined import Confined, labels
 from tests.site import _loops
 from tests.unit import factory

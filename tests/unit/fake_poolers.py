@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.apply.switchover import pause, resume_timer, transactions
+from citadelle.apply.switchover import drain, pause, resume_timer
 from citadelle.clients import pgbouncer
 from citadelle.clients.pgbouncer import AdminCommand
 from tests.laboratory import PGBOUNCER
@@ -131,7 +131,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(pgbouncer, "send_commands", scene.give)
     monkeypatch.setattr(resume_timer, "arm", arm)
     monkeypatch.setattr(resume_timer, "wait_ended", lambda _: None)
-    monkeypatch.setattr(transactions, "transaction_finder", lambda *_, **_k: list)
+    monkeypatch.setattr(drain, "transaction_finder", lambda *_, **_k: list)
     monkeypatch.setattr(pause, "QUIET_SECONDS", 0.05)
     return scene
 

@@ -7,10 +7,9 @@ from pathlib import Path
 
 from citadelle.lab.wire.canaries import PROXY_V2
 from citadelle.lab.wire.judgement import Fault, StreamVerdict
-from citadelle.lab.wire.summary import OBSERVED_FLOWS
-from citadelle.lab.wire.verdict import Result, analyse
+from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result, analyse
 from citadelle.model.network.flows import Flow
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 from tests.unit import factory, pcaps
 from tests.unit.pcaps import EPHEMERAL, Talk
 

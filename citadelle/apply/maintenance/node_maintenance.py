@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from citadelle.apply import bootstrap, vip
+from citadelle.apply import bootstrap, readiness
 from citadelle.apply.maintenance import maintenance_plan
-from citadelle.apply.nodes import etcd_leader, node_restart
+from citadelle.apply.nodes import etcd_member, node_restart
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
@@ -72,13 +72,13 @@ def _stop(operation: OperationContext, action: Action) -> None:
         elif node in cluster.haproxy:
             _stop_balancer(operation, node)
         elif node in cluster.etcd and Etcd(cluster).member(node).leader:
-            etcd_leader.transfer_leadership(
+            etcd_member.transfer_leadership(
                 cluster, min({*cluster.etcd} - {node}, key=cluster.topology.is_remote)
             )
     with operation.steps.step(f"{node} : arrêt"):
         bootstrap.stop_in_order(cluster, action.containers)
     if node.endswith("-vip"):
-        vip.wait_vip(cluster, operation.steps)
+        readiness.wait_vip(cluster, operation.steps)
 
 
 def _stop_balancer(operation: OperationContext, node: str) -> None:

@@ -5,22 +5,32 @@ A record in etcd says how far the operation went, so an interrupted command can 
 
 from __future__ import annotations
 
+import getpass
+import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 
-from citadelle.apply.maintenance import maintenance
-from citadelle.apply.nodes.node_restart import OperationContext
+from citadelle.apply import dispatch, readiness
+from citadelle.apply.maintenance import maintenance_plan, node_maintenance
+from citadelle.apply.nodes import etcd_member
+from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
+from citadelle.apply.plan import planner, rollout
+from citadelle.apply.plan.actions import Action
+from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, ssh
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.sudo import Sudo
-from citadelle.machines import hardening, survey
+from citadelle.clients.ssh import Sudo
+from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.machine import Machine
-from citadelle.observe.operations import maintenance_state
+from citadelle.model.topology.inventory import Machine
+from citadelle.observe import alerts, status
+from citadelle.observe.operations import dr_state, maintenance_state
 from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.observe.snapshot import NO_STANDBY, Status
 
 ANSWER_SECONDS, POLL_SECONDS = 20, 2
 
@@ -35,7 +45,7 @@ def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
     else:
         last = topology.machine(Patroni(cluster).require_leader())
         names = [one.name for one in sorted(topology.machines, key=lambda one: one == last)]
-    machines = [maintenance.require_drainable(cluster, name) for name in names]
+    machines = [require_drainable(cluster, name) for name in names]
     for machine in machines:
         if not machine.ssh or _boot_id(machine) == _boot_id(Machine("ici")):
             raise CitadelleError(
@@ -44,7 +54,7 @@ def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
             )
         facts = survey.facts_of(machine)
         if problems := " ; ".join(
-            (*hardening.latent_problems(facts), *hardening.hardening_blockers(facts))
+            (*survey.latent_problems(facts), *survey.hardening_blockers(facts))
         ):
             raise CitadelleError(f"{machine.name} : {problems}. Rien n'a été touché.")
     return machines
@@ -53,9 +63,7 @@ def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
 def await_last_reboot(operation: OperationContext, minutes: int) -> None:
     """Wait for the machine that an interrupted run may have left rebooting."""
     if (state := maintenance_state.read(operation.cluster)) and state.boot:
-        _await_reboot(
-            operation, maintenance.require_drainable(operation.cluster, state.machine), "", minutes
-        )
+        _await_reboot(operation, require_drainable(operation.cluster, state.machine), "", minutes)
 
 
 @dataclass(frozen=True)
@@ -78,12 +86,12 @@ class Reboot:
             machine = machines.pop(0)
             if _boot_id(machine) == state.boot:
                 with self.alone():
-                    maintenance.drain(self.operation, state, self.hours)
+                    drain(self.operation, state, self.hours)
                 with suppress(ssh.UnreachableError):  # it may hang up before it answers
                     self.roots[machine].run("systemctl reboot")
             _await_reboot(self.operation, machine, state.boot, self.minutes)
             with self.alone():
-                maintenance.resume(self.operation, state)
+                resume(self.operation, state)
                 maintenance_state.write(cluster, state := _next_record(machines))
 
 
@@ -92,7 +100,7 @@ def _next_record(machines: Sequence[Machine]) -> Maintenance | None:
         return None
     first, *following = (machine.name for machine in machines)
     return replace(
-        maintenance.new_record(first),
+        new_record(first),
         boot=_boot_id(machines[0]),
         following=following,
         resuming=True,
@@ -119,3 +127,142 @@ def _await_reboot(operation: OperationContext, machine: Machine, before: str, mi
     advice = "Voyez sa console ; les autres servent. « invoke machines.reboot » reprend ici."
     with operation.steps.step(f"{machine.name} redémarre") as report:
         wait_until(missing, machine.name, 60 * minutes, advice, poll=POLL_SECONDS)
+
+
+def require_drainable(cluster: Cluster, name: str) -> Machine:
+    """Return the machine of this name; CitadelleError unless the cluster can do without it."""
+    topology = cluster.topology
+    if not topology.several:
+        raise CitadelleError(
+            "Une seule machine : aucune autre ne servirait. Après « invoke machines.prepare », un "
+            "simple « reboot » arrête puis relance le cluster."
+        )
+    known = {one.name: one for one in topology.machines}
+    if name not in known:
+        raise CitadelleError(f"Machine inconnue : {name} (connues : {', '.join(known)}).")
+    if reasons := " ; ".join(maintenance_plan.refusals(topology, name)):
+        raise CitadelleError(
+            f"{name} : {reasons}. Ajoutez ce nœud sur une autre machine (machines.yml), ou "
+            "redémarrez-la vous-même, avec une coupure. Rien n'a été touché."
+        )
+    return known[name]
+
+
+def new_record(name: str) -> Maintenance:
+    """Return the record of a maintenance that begins now."""
+    who = f"{getpass.getuser()}@{socket.gethostname()}"
+    return Maintenance(name, who, datetime.now(UTC).isoformat(timespec="seconds"))
+
+
+def plan(cluster: Cluster, name: str) -> list[Action]:
+    """Return the remaining actions of a drain; raise CitadelleError if it must not be done."""
+    require_drainable(cluster, name)
+    dr_state.refuse(cluster.home, "Vider une machine")
+    if (state := maintenance_state.read(cluster)) and state.machine != name:
+        raise CitadelleError(f"Une machine à la fois. {state}.")
+    found = planner.make(cluster, health=(seen := status.observe(cluster)))
+    if name in seen.silent:
+        raise CitadelleError(seen.silent[name])
+    actions = [*maintenance_plan.drain(seen, name)]
+    state = state if seen.drained else None
+    # Without a synchronous standby, the plan's first action makes one.
+    problems = [*seen.problems()] if not state else maintenance_plan.problems_elsewhere(seen, name)
+    if problems := [one for one in problems if one != NO_STANDBY]:
+        raise CitadelleError(
+            f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
+        )
+    remote = maintenance_plan.substitute_standbys(cluster.topology, name)
+    if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):
+        raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
+    return [*planner.with_unlogged(cluster, replace(found, actions=actions)).actions]
+
+
+def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
+    """Move the service off a machine, stop its nodes, and silence their alerts for ``hours``."""
+    cluster, name = operation.cluster, state.machine
+    actions = plan(cluster, name)
+    planner.show(actions)
+    maintenance_state.write(cluster, replace(state, resuming=False))
+    try:
+        alerts.silence_machine(cluster, name, 60 * hours)
+        for action in actions:
+            dispatch.act(operation, [action])
+        with operation.steps.step(f"Le cluster sert sans {name}"):
+            wait_until(lambda: _undrained(cluster, name), "Maintenance", BACK_SECONDS)
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{error}\nNe redémarrez pas {name} : relancez, ou annulez par "
+            "« invoke machines.resume »."
+        ) from None
+
+
+def _undrained(cluster: Cluster, name: str) -> str | None:
+    seen = status.health(cluster)
+    running = [f"{a.target} tourne" for a in maintenance_plan.drain(seen, name) if a.containers]
+    return "; ".join([*running, *maintenance_plan.problems_elsewhere(seen, name)]) or None
+
+
+def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
+    """Return the status and the actions that start a machine's nodes; raise if they must not."""
+    dr_state.refuse(cluster.home, "Relancer une machine")
+    if name in (seen := status.health(cluster)).silent:
+        raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
+    actions = [*maintenance_plan.resume(seen, name)]
+    inspected = (seen.inspected[one] for action in actions for one in action.containers)
+    if any(one.restart_policy == "no" for one in inspected):
+        raise CitadelleError(f"Un PRA interdit de relancer {name} : « invoke dr.failback ».")
+    for one in cluster.topology.machines:
+        # systemctl exits 1 for any state but « running », and a server may have no systemd.
+        if one.name == name and "stopping" in ssh.run(one, "systemctl is-system-running || true"):
+            raise CitadelleError(f"{name} est en train de s'arrêter : relancez à son retour.")
+    return seen, actions
+
+
+def recorded(cluster: Cluster, name: str) -> Maintenance | None:
+    """Return the maintenance record; if etcd has no quorum, start the machine's nodes and raise."""
+    try:
+        return maintenance_state.read(cluster)
+    except CitadelleError as error:
+        if not name:
+            raise CitadelleError(
+                f"{error}\nNommez la machine : « invoke machines.resume NOM »."
+            ) from None
+    raise _start_at_once(cluster, _starts(cluster, require_drainable(cluster, name).name)[1], name)
+
+
+def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> CitadelleError:
+    """Start all containers and return the error to raise; no wait, as another node has failed."""
+    if names := [one for action in actions for one in action.containers]:
+        engine.containers.start(*map(cluster.topology.container, names))
+    return CitadelleError(
+        f"Les nœuds de {name} sont démarrés, mais le cluster a une autre panne : voir « invoke "
+        "status », puis relancez cette commande."
+    )
+
+
+def resume(operation: OperationContext, state: Maintenance) -> None:
+    """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
+    cluster, topology, name = operation.cluster, operation.cluster.topology, state.machine
+    seen, actions = _starts(cluster, name)
+    maintenance_state.write(cluster, replace(state, resuming=True))
+    if "absent" in (seen.containers[node] for node in maintenance_state.nodes_of(topology, name)):
+        raise CitadelleError(f"{name} a perdu ses conteneurs : « invoke up », puis relancez.")
+    if not seen.leader:
+        raise _start_at_once(cluster, actions, name)
+    for action in actions:
+        dispatch.act(operation, [action])
+    with operation.steps.step("Réplication synchrone habituelle"):
+        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
+        for node in cluster.pg:
+            if not topology.sync_priority(node):
+                node_maintenance.allow_synchronous(cluster, node, allowed=False)
+    with operation.steps.step(f"{name} de retour, cluster sain"):
+        readiness.wait_healthy(cluster, BACK_SECONDS)
+    if topology.is_remote(leader := Patroni(cluster).require_leader()):
+        operation.notes.append(
+            f"Le primaire, {leader}, est distant : « invoke switchover » le ramène."
+        )
+    etcd_member.place_leader(cluster, operation.steps)
+    readiness.wait_vip(cluster, operation.steps)
+    # Keep the silence for one more minute, until Prometheus sees that the alerts are over.
+    alerts.silence_machine(cluster, name, 1)

@@ -12,7 +12,7 @@ import yaml
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_advancing
-from citadelle.clients import dcs, etcd, postgres
+from citadelle.clients import etcd, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import render
 from citadelle.machines import data_volumes, preflight
@@ -59,12 +59,14 @@ def suspend(cluster: Cluster) -> None:
     if not done and (found := identifiers(cluster)):
         shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
         values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
-        dcs.write_keys(client, dcs.Keys(), values | {"initialize": statistics.mode(found.values())})
+        etcd.write_keys(
+            client, etcd.Keys(), values | {"initialize": statistics.mode(found.values())}
+        )
 
 
 def suspended(cluster: Cluster) -> bool:
     """Tell whether promotion is still suspended, with no primary chosen since `suspend`."""
-    return dcs.read_keys(cluster).complete == [NOBODY]
+    return etcd.read_keys(cluster).complete == [NOBODY]
 
 
 def elect(cluster: Cluster) -> None:
@@ -77,7 +79,7 @@ def elect(cluster: Cluster) -> None:
     node = most_advanced(cluster.topology, found)
     if found[node] < max(found.values()):
         raise CitadelleError(f"Le nœud le plus avancé a priority: 0 (machines.yml). {advice}")
-    appoint(cluster, dcs.read_keys(cluster), node)
+    appoint(cluster, etcd.read_keys(cluster), node)
 
 
 def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
@@ -115,10 +117,10 @@ def without_stray_timelines(cluster: Cluster, found: dict[str, Position]) -> dic
 
 def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
     """Record the timeline that the next promotion must exceed (docker/overrides/promotion.py)."""
-    keys, known = dcs.read_keys(cluster), timelines.observe(cluster.topology)
+    keys, known = etcd.read_keys(cluster), timelines.observe(cluster.topology)
     name = f"timelines/{keys.texts.get('initialize')}"
     taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
-    dcs.put_key(cluster, name, json.dumps({"timeline": taken + margin}))
+    etcd.put_key(cluster, name, json.dumps({"timeline": taken + margin}))
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
@@ -130,17 +132,17 @@ def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:
     return max(allowed, key=lambda name: (found[name], topology.priority(name)))
 
 
-def appoint(cluster: Cluster, seen: dcs.Keys, node: str, left_out: Iterable[str] = ()) -> None:
+def appoint(cluster: Cluster, seen: etcd.Keys, node: str, left_out: Iterable[str] = ()) -> None:
     """Have Patroni promote this node and no other; those ``left_out`` keep their data, stopped."""
     skip_timelines(cluster)
     values = {"sync": json.dumps({"leader": node}), "failover": json.dumps({"member": node})}
-    dcs.write_keys(
-        etcd.as_root(cluster), seen, {dcs.QUARANTINE + name: node for name in left_out} | values
+    etcd.write_keys(
+        etcd.as_root(cluster), seen, {etcd.QUARANTINE + name: node for name in left_out} | values
     )
 
 
 def release_empty(cluster: Cluster) -> None:
     """End the quarantine of nodes that have no data to keep: their machine was replaced."""
-    if held := {*dcs.read_keys(cluster).below(dcs.QUARANTINE)}:
+    if held := {*etcd.read_keys(cluster).below(etcd.QUARANTINE)}:
         empty = (held & {*cluster.pg}) - {*identifiers(cluster)}
-        dcs.delete_keys(cluster, *(dcs.QUARANTINE + node for node in empty))
+        etcd.delete_keys(cluster, *(etcd.QUARANTINE + node for node in empty))

@@ -13,13 +13,15 @@ from collections.abc import Sequence
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.progress import Steps, console, plain, wait_until
 from citadelle.clients import engine, namespace, volumes
 from citadelle.clients.confined import WRITE_ANY
-from citadelle.clients.etcd import Etcd, EtcdError
+from citadelle.clients.etcd import Etcd, EtcdError, as_root
+from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
+from citadelle.observe.diagnosis import better_etcd_leader
 
 # Relative to the volume: `data-dir` of config/etcd/etcd.yml.j2 without its mount point. A member
 # without WAL starts as a new one, whatever else it left there (server/etcdserver/bootstrap.go).
@@ -37,6 +39,9 @@ STATE = """
 sed -i -e "s/^initial-cluster-state: .*/initial-cluster-state: $1/" \\
   -e "s|^initial-cluster: .*|initial-cluster: $2|" /volume/etcd.yml
 """
+
+# The target first catches up with the Raft log: one election timeout (config/etcd), on slow cores.
+TRANSFER_SECONDS = 10.0
 
 
 def root_client(cluster: Cluster, through: Sequence[str]) -> Etcd:
@@ -174,3 +179,50 @@ def set_initial_cluster(cluster: Cluster, node: str, word: str, present: Sequenc
     """Write ``initial-cluster-state`` and ``initial-cluster`` in a member's configuration."""
     peers = ",".join(f"{name}={peer_url(cluster.topology, name)}" for name in present)
     volumes.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)
+
+
+def place_leader(cluster: Cluster, steps: Steps) -> None:
+    """Move etcd's leader to the preferred datacentre and out of the primary's rack, if needed.
+
+    ``etcdN`` and ``pgN`` of one datacentre are assumed to share a rack. Losing both leaders at once
+    forces an etcd election, which renews the dead primary's lease in full (etcd 3.5,
+    ``lessor.Promote``) and so delays the failover.
+
+    A failure only prints a warning, because nothing that runs depends on where the leader is.
+    """
+    problem = ""
+    with steps.step("Leader etcd hors du rack du primaire"):
+        try:
+            _place_leader(cluster)
+        except CitadelleError as error:
+            problem = str(error)
+    if problem:
+        console.print(f"[yellow]![/] Leader etcd laissé où il est : {plain(problem)}")
+
+
+def _place_leader(cluster: Cluster) -> None:
+    primary = Patroni(cluster).leader()
+    if primary and (
+        target := better_etcd_leader(cluster.topology, primary, Etcd(cluster).members())
+    ):
+        transfer_leadership(cluster, target)
+
+
+def transfer_leadership(cluster: Cluster, target: str) -> None:
+    """Transfer etcd's leadership to a member, unless it is already the leader.
+
+    Raises:
+        CitadelleError: if etcd has no leader, or the member does not become the leader.
+    """
+    etcd = Etcd(cluster)
+    leader = next((m.name for m in etcd.members() if m.leader), None)
+    if leader is None:
+        raise CitadelleError("etcd n'a pas de leader : voir « invoke status ».")
+    if leader == target:
+        return
+    as_root(cluster).move_leader(leader, target)
+
+    def missing() -> str | None:
+        return None if etcd.member(target).leader else f"{target} ne mène pas encore"
+
+    wait_until(missing, "Leader etcd", TRANSFER_SECONDS)

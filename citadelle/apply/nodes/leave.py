@@ -19,8 +19,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.inventory import NODE, Node, kind_of
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import NODE, Machine, Node, kind_of
 from citadelle.observe.operations import dr_state, upgrade_state
 
 # Patroni forgets a removed member when its lease expires.

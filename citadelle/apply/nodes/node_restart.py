@@ -22,10 +22,9 @@ from citadelle.apply.defaults import DRAIN_SECONDS
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import serving
-from citadelle.apply.switchover import pause, sessions, switchover, transactions
-from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions
+from citadelle.apply.switchover import drain, pause, switchover
+from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
-from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain, wait_until
@@ -179,7 +178,7 @@ def _restart_replica(operation: OperationContext, action: Action) -> None:
     """Restart a replica's pod, after moving the reads away from it."""
     topology, steps, node = operation.cluster.topology, operation.steps, action.target
     network, database, gateway, *beside = topology.services(node)
-    transactions.await_overflowed(operation.cluster, node, operation.drain_timeout)
+    drain.await_overflowed(operation.cluster, node, operation.drain_timeout)
     retire_replica(operation, node)
     try:
         with steps.step(f"{node} : PostgreSQL") as report:
@@ -336,7 +335,7 @@ def _drain(
         entries = [
             order.database for order in pgbouncer.send_commands(pause_sessions, pause.SENT_SECONDS)
         ]
-        if not sessions.end_sessions(
+        if not drain.end_sessions(
             operation.cluster, {node: console}, entries, _last_wait(operation)
         ):
             operation.notes.append(f"{node} : des sessions ont été coupées dans une transaction.")

@@ -16,7 +16,7 @@ from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.switchover import unlogged
+from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
@@ -100,7 +100,7 @@ def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
     """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
     leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
     if not (
-        leader and changes and (emptied := unlogged.unlogged_warning(cluster.topology, leader))
+        leader and changes and (emptied := switchover.unlogged_warning(cluster.topology, leader))
     ):
         return found
     actions = [

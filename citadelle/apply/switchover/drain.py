@@ -8,21 +8,44 @@ other client needs it.
 
 from __future__ import annotations
 
+import json
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Any, Protocol, TypeVar
 
-from citadelle.apply.switchover import transactions
-from citadelle.apply.switchover.transactions import LONG_SECONDS, DrainTimeout, Transaction
+from citadelle.apply.defaults import WAIT_SECONDS
+from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import console, plain
-from citadelle.clients import pgbouncer
+from citadelle.clients import pgbouncer, postgres
+from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import entry
+from citadelle.observe.diagnosis import OVERFLOWED
+
+# A transaction is listed from the first age, and is long from the second, which is PAUSE's timeout.
+SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
+ANSWER_SECONDS = 10
+SHOWN = 5
+# The cluster's own sessions use a Unix socket, so they have no client address.
+LONG_TRANSACTIONS = f"""
+SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
+  usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
+FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
+AND xact_start < clock_timestamp() - interval '{SEEN_SECONDS} s';
+"""  # noqa: S608  # a constant
+# Match the start time too: the session may have moved on to another client's transaction.
+TERMINATE = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE (pid, extract(epoch FROM xact_start)) IN ({});
+"""
 
 Found = TypeVar("Found")
 
@@ -36,6 +59,150 @@ IDLE_SECONDS = 2.0
 # How long an early pause may hold clients. Added to the real pause, it must stay below
 # query_wait_timeout (pgbouncer.ini).
 HELD_SECONDS = 25.0
+
+# The grace period after which no transaction may start. An earlier release's PostgreSQL lets them
+# start, and those are not waited for. The short period applies after a failed attempt: a
+# transaction that opens a second connection waits on the paused pool, so few must start.
+GRACE_MS, SHORT_GRACE_MS = 1000, 100
+# After this many failed attempts, a transaction idle for this long is assumed to wait that way.
+FAILURES, STUCK_SECONDS = 3, 1.5
+END_SESSIONS = """
+SET pgaudit.log = 'ddl,role';  -- or a line for each look
+SET citadelle.drain_grace = {grace};
+DO $$
+DECLARE
+    pids int[] := ARRAY{pids};
+    closed timestamptz;
+    present bigint;
+    running bigint;
+BEGIN
+    PERFORM set_config('citadelle.drain', pid::text, true) FROM unnest(pids) AS pid;
+    closed := clock_timestamp() + interval '{grace} ms' + interval '0.1 s';
+    WHILE clock_timestamp() < closed + interval '{seconds} s' LOOP
+        PERFORM pg_sleep(0.02), pg_stat_clear_snapshot();
+        SELECT count(*), count(*) FILTER (WHERE clock_timestamp() < closed
+            OR coalesce(xact_start < closed, state NOT LIKE 'idle%') AND NOT ({forced}
+            AND state LIKE 'idle%' AND state_change < clock_timestamp() - interval '{idle} s'))
+        INTO present, running FROM pg_stat_activity WHERE pid = ANY (pids);
+        EXIT WHEN present = 0;
+        PERFORM pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE pid = ANY (pids) AND running = 0;
+    END LOOP;
+END $$;
+SELECT count(*) FROM pg_stat_activity WHERE pid = ANY (ARRAY{pids});
+"""
+
+
+@dataclass(frozen=True)
+class DrainTimeout:
+    """How many seconds to wait for long transactions, and after how many to end them, if ever."""
+
+    wait: float = WAIT_SECONDS
+    terminate_after: float | None = None
+
+
+@dataclass(frozen=True)
+class Transaction:
+    """A running transaction; ``pool`` is its PgBouncer database, or empty for a direct session."""
+
+    node: str
+    pid: int
+    start: str
+    database: str
+    role: str
+    seconds: float
+    pool: str
+
+    def __str__(self) -> str:
+        way = "par le pooler" if self.pool else "directe"
+        return (
+            f"base {self.database}, rôle {self.role}, depuis {duration(self.seconds)} "
+            f"({way}, {self.node}, pid {self.pid})"
+        )
+
+
+def transaction_finder(
+    cluster: Cluster, *, writers: bool, direct: bool
+) -> Callable[[], list[Transaction]]:
+    """Return a function that lists the transactions of read-only pools, oldest first.
+
+    ``writers`` adds those of all pooled clients; ``direct`` adds the primary's direct sessions.
+    """
+    leader = Patroni(cluster).leader()
+    nodes = [node for node in cluster.pg if writers or node != leader]
+    poolers = {str(address) for address in cluster.topology.pooler_addresses()}
+
+    def on(node: str) -> Iterator[Transaction]:
+        try:
+            output = postgres.run_sql(
+                cluster.topology, node, LONG_TRANSACTIONS, seconds=ANSWER_SECONDS
+            )
+        except CitadelleError:
+            if node == leader:
+                raise
+            return  # a replica that is down has no reader
+        for pid, start, database, role, seconds, address in json.loads(output):
+            pool = entry(database, "" if node == leader else "_ro") if address in poolers else ""
+            if pool or (direct and node == leader and seconds > LONG_SECONDS):
+                yield Transaction(node, pid, start, database, role, seconds, pool)
+
+    def find() -> list[Transaction]:
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            found = [one for some in pool.map(lambda node: [*on(node)], nodes) for one in some]
+        return sorted(found, key=lambda one: -one.seconds)
+
+    return find
+
+
+def await_overflowed(cluster: Cluster, node: str, drain_timeout: DrainTimeout) -> None:
+    """Wait for, or end, the transactions whose subtransaction cache has overflowed.
+
+    A restarted replica would refuse connections until they end.
+
+    Raises:
+        CitadelleError: naming those that are left at the drain timeout.
+    """
+    leader = Patroni(cluster).require_leader()
+
+    def find() -> dict[tuple[int, str], Transaction]:
+        rows = json.loads(postgres.run_sql(cluster.topology, leader, OVERFLOWED))
+        return {(p, at): Transaction(leader, p, at, db, role, s, "") for p, at, db, role, s in rows}
+
+    if not (first := find()):
+        return
+    named = "\n".join(
+        f"    base {one.database}, rôle {one.role}, depuis {duration(one.seconds)} (pid {one.pid})"
+        for one in [*first.values()][:SHOWN]
+    )
+    why = f"Redémarré, {node} resterait fermé jusqu'à leur fin (plus de 64 savepoints) :\n{named}"
+    console.print(f"  Transactions attendues. {plain(why)}")
+    delay = (
+        drain_timeout.wait
+        if drain_timeout.terminate_after is None
+        else drain_timeout.terminate_after
+    )
+    deadline = time.monotonic() + delay
+    while (left := find().keys() & first) and time.monotonic() < deadline:
+        time.sleep(SEEN_SECONDS)  # not `wait_until`: a failed query must not end the wait early
+    if left and drain_timeout.terminate_after is None:
+        advice = "Relancez après, ou voyez --wait et --terminate-after."
+        raise CitadelleError(f"Des transactions durent encore. {why}\n{advice}")
+    terminate(cluster, (first[key] for key in left))
+
+
+def terminate(cluster: Cluster, found: Iterable[Transaction]) -> None:
+    """Terminate the sessions of these transactions, which are rolled back."""
+    by_node: dict[str, list[str]] = {}
+    for one in found:
+        by_node.setdefault(one.node, []).append(f"({one.pid:d}, {Decimal(one.start)})")
+    for node, rows in by_node.items():
+        postgres.run_sql(cluster.topology, node, TERMINATE.format(", ".join(rows)))
+
+
+def format_transactions(found: Sequence[Transaction]) -> str:
+    """Format the oldest transactions, one per line."""
+    more = [f"… et {len(found) - SHOWN} de plus"] if len(found) > SHOWN else []
+    return "\n".join(f"    {one}" for one in (*found[:SHOWN], *more))
 
 
 @dataclass(frozen=True)
@@ -76,7 +243,7 @@ class Drain:
     def __init__(self, cluster: Cluster, poolers: Poolers, wait: DrainOptions) -> None:
         self.cluster, self.poolers, self.asked = cluster, poolers, wait
         writers = any(not database.read_only for database in poolers.databases)
-        self.find = transactions.transaction_finder(cluster, writers=writers, direct=wait.direct)
+        self.find = transaction_finder(cluster, writers=writers, direct=wait.direct)
         self.started, self.prepared = time.monotonic(), -math.inf
         self.calm_at: float | None = None
         self.terminated = False
@@ -154,11 +321,9 @@ class Drain:
         self.early.clear()
         for name in {one.pool for one in found} & {d.name for d in self.poolers.databases}:
             self.poolers.begin(name)
-        self._watching(lambda: transactions.terminate(self.cluster, found))
+        self._watching(lambda: terminate(self.cluster, found))
         self.terminated = True
-        console.print(
-            f"  Transactions arrêtées :\n{plain(transactions.format_transactions(found))}"
-        )
+        console.print(f"  Transactions arrêtées :\n{plain(format_transactions(found))}")
 
     def _go_on_waiting(self, found: list[Transaction]) -> None:
         """Report new long transactions and pause idle databases; raise at the drain timeout."""
@@ -166,15 +331,13 @@ class Drain:
         if self.expired():
             raise CitadelleError(
                 f"Des transactions durent encore après {duration(waited)} d'attente :\n"
-                f"{transactions.format_transactions(found)}\nLes clients continuent. Relancez après leur fin ; "
+                f"{format_transactions(found)}\nLes clients continuent. Relancez après leur fin ; "
                 "switchover, up, roll, update et rotate attendent davantage avec --wait SECONDES, "
                 "et les arrêtent avec --terminate-after SECONDES."
             )
         if new := [one for one in found if (one.database, one.role) not in self.named]:
             self.named |= {(one.database, one.role) for one in new}
-            console.print(
-                f"  Transactions longues attendues :\n{plain(transactions.format_transactions(new))}"
-            )
+            console.print(f"  Transactions longues attendues :\n{plain(format_transactions(new))}")
         self._pause_idle({one.pool for one in found} - self.early.keys())
         if any(one.pool not in self.early for one in found):
             self.calm_at = time.monotonic() + CALM_SECONDS
@@ -200,3 +363,36 @@ class Drain:
             for row in pgbouncer.client_rows(connection)
             if row["database"] == name
         }
+
+
+def end_sessions(
+    cluster: Cluster,
+    consoles: Mapping[str, Connection],
+    paused: Sequence[Database],
+    seconds: float,
+    failures: int = 0,
+) -> bool:
+    """End the sessions of these paused session-mode pools, each between two transactions.
+
+    The pools are paused first, so that no session starts. PostgreSQL chooses the moment for active
+    sessions (docker/extension/drain.c), and idle ones are terminated from here. If a transaction
+    outlasts ``seconds``, return False and leave the idle sessions connected.
+    """
+    entries = {(one.pooler, one.name) for one in paused}
+    pids = [
+        int(row["remote_pid"])
+        for pooler, console in consoles.items()
+        for row in pgbouncer.server_rows(console)
+        if (pooler, row["database"]) in entries and row["link"]
+    ]
+    if not pids:
+        return True
+    if forced := failures >= FAILURES:
+        progress.console.print(
+            "[yellow]⚠[/] Mode session : les transactions qui restent inactives sont annulées."
+        )
+    grace = SHORT_GRACE_MS if failures else GRACE_MS
+    sql = END_SESSIONS.format(
+        pids=pids, grace=grace, seconds=seconds, forced=forced, idle=STUCK_SECONDS
+    )
+    return int(postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), sql)) == 0

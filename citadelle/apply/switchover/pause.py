@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import psycopg
 
-from citadelle.apply.switchover import resume_timer, sessions
+from citadelle.apply.switchover import drain, resume_timer
 from citadelle.apply.switchover.drain import Drain, DrainOptions
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -177,7 +177,7 @@ class _PauseController:
                 return refused
             if late:
                 entries = [order.database for order in late]
-                if not sessions.end_sessions(
+                if not drain.end_sessions(
                     self.cluster, self.consoles, entries, PAUSE_SECONDS, self.undrained
                 ):
                     self.undrained += 1

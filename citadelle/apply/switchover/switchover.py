@@ -8,6 +8,7 @@ not replicated, so the operator is warned of those that will be emptied.
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -18,15 +19,14 @@ from typing import Any
 
 import httpx
 
-from citadelle.apply.nodes import etcd_leader
-from citadelle.apply.switchover import pause, unlogged
-from citadelle.apply.switchover.drain import DrainOptions
+from citadelle.apply.nodes import etcd_member
+from citadelle.apply.switchover import pause
+from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
-from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import decimal, size
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.numbers import decimal, quantity, size
+from citadelle.base.progress import Steps, console, printable, wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
@@ -58,6 +58,20 @@ STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 
 # Rows of Patroni's GET /cluster, by node.
 Members = Mapping[str, dict[str, Any]]
+
+SHOWN_TABLES = 20
+# The databases that contain an init fork, which only UNLOGGED relations have.
+UNLOGGED_DATABASES = """
+SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2
+  AND EXISTS (SELECT FROM pg_ls_dir('base/' || oid, true, false) AS f WHERE f LIKE '%\\_init');
+"""
+# A table is judged by its file's size, which takes no lock and runs no application function.
+UNLOGGED_TABLES = """
+SELECT coalesce(json_agg(oid::regclass::text ORDER BY relname), '[]') FROM pg_class
+WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r'
+  THEN (pg_stat_file(pg_relation_filepath(oid), true)).size > 0 END;
+"""
 
 
 @dataclass(frozen=True)
@@ -93,7 +107,7 @@ def run(
     patroni, balancers = Patroni(cluster), Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
-    if emptied := unlogged.unlogged_warning(cluster.topology, plan.leader):
+    if emptied := unlogged_warning(cluster.topology, plan.leader):
         console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
     wait = DrainOptions(
         drain_timeout or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan)
@@ -121,7 +135,7 @@ def run(
         # Until then, no failover would be possible without data loss.
         alone = partial(_missing_standby, patroni, plan.target)
         wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
-    etcd_leader.place_leader(cluster, steps)
+    etcd_member.place_leader(cluster, steps)
     return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
 
 
@@ -361,3 +375,22 @@ def show(outcome: Switchover) -> None:
     )
     if outcome.problem:
         console.print(f"[red]✘[/] {outcome.problem}")
+
+
+def unlogged_warning(topology: Topology, leader: str) -> str:
+    """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
+    try:
+        found = [
+            f"{table} (base {name})"
+            for name in json.loads(postgres.run_sql(topology, leader, UNLOGGED_DATABASES))
+            for table in json.loads(
+                postgres.run_sql(topology, leader, UNLOGGED_TABLES, database=name)
+            )
+        ]
+    except CitadelleError:
+        return f"les tables UNLOGGED seront vidées ; {leader} n'a pas dit s'il en a"
+    more = (
+        f" et {quantity(len(found) - SHOWN_TABLES, 'autre')}" if len(found) > SHOWN_TABLES else ""
+    )
+    names = printable(", ".join(found[:SHOWN_TABLES]) + more)
+    return names and f"tables UNLOGGED vidées : {names} ; ALTER TABLE … SET LOGGED les garde"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from citadelle.audit.control import Control
 from citadelle.audit.controls import (
     balancers,
-    bounds,
     certificates,
     containers,
     dcs,
@@ -13,7 +12,6 @@ from citadelle.audit.controls import (
     limits,
     parameters,
     patroni,
-    people,
     poolers,
     replication,
     roles,
@@ -21,14 +19,13 @@ from citadelle.audit.controls import (
     secrets,
     tls,
     trail,
-    vip,
 )
 
 AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("TLS et ports", tls.CONTROLS),
     ("Certificats", certificates.CONTROLS),
-    ("PostgreSQL : qui entre", (*hba.CONTROLS, people.LDAP_CONTROL, people.ROLE_LIMITS_CONTROL)),
-    ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + bounds.RESOURCE_CONTROLS),
+    ("PostgreSQL : qui entre", (*hba.CONTROLS, hba.LDAP_CONTROL, hba.ROLE_LIMITS_CONTROL)),
+    ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + parameters.RESOURCE_CONTROLS),
     ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.DBA_CONTROL)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),
     ("Réplication", replication.CONTROLS),
@@ -37,7 +34,7 @@ AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("etcd", dcs.CONTROLS),
     ("HAProxy et passerelles", balancers.CONTROLS),
     ("PgBouncer", poolers.CONTROLS),
-    ("Conteneurs", containers.CONTROLS + vip.VIP_CONTROLS),
+    ("Conteneurs", containers.CONTROLS + containers.VIP_CONTROLS),
     ("Secrets", secrets.CONTROLS),
     ("Limites connues", limits.CONTROLS),
 )

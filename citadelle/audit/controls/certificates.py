@@ -14,7 +14,7 @@ from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import cached, conclude
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
-from citadelle.pki import checks, foreign, policy
+from citadelle.pki import checks, policy
 from citadelle.pki.checks import DiskState
 from citadelle.pki.site import anchors, judgment
 from citadelle.pki.site.folder import ANCHORS, SERVED, folders
@@ -137,7 +137,7 @@ def _site_authority(cluster: Cluster) -> Finding:
     """Check the certificates that the site's CA signed, and that no component trusts that CA."""
     home = cluster.home
     faults = [*map(str, judgment.problems(cluster, 0))]
-    faults += foreign.foreign_certificates(
+    faults += checks.foreign_certificates(
         home, [(plane, AUTHORITY) for plane in ("server", "admin")]
     ).values()
     signers = set()

@@ -6,19 +6,22 @@ values in `privileges`. This module applies them to the running cluster.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import confinement, fleet, inside, isolation
-from citadelle.audit.controls.confinement import Rule
-from citadelle.audit.controls.inside import KernelRule
+from citadelle.audit.controls import confinement, isolation
+from citadelle.audit.controls.confinement import KernelRule, Rule
 from citadelle.audit.controls.rights import expected_containers
-from citadelle.audit.reads import conclude, inside_command
+from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import disk_checks, freshness
+from citadelle.deploy import containers, disk_checks, freshness
 from citadelle.machines.data_volumes import PGDATA
+from citadelle.machines.vip import holders, problem
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import vip
+from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import WAL, devices, paths
 
 # Section numbers are those that docker-bench-security prints for this version.
@@ -26,16 +29,19 @@ CIS = "CIS Docker v1.3.1, "
 # PCI DSS 4.0 (6.3.3) allows one month to install critical patches.
 LATE_DAYS = 31
 
+# nft(8) adds these counters to the rules that it lists.
+COUNTER = re.compile(r"counter packets \d+ bytes \d+ ")
+
 
 def _inventory(cluster: Cluster) -> Finding:
     """Check that the topology's containers all exist and run, and that there is no other."""
-    found = fleet.inspected(cluster)
+    found = confinement.inspected(cluster)
     wanted = {row.name for row in expected_containers(cluster.topology)}
 
     def faults() -> Iterator[str]:
         yield from (f"{name} : absent" for name in sorted(wanted - found.keys()))
         for name, item in sorted(found.items()):
-            if name not in wanted and not fleet.is_operator_container(item):
+            if name not in wanted and not confinement.is_operator_container(item):
                 yield f"{name} : inconnu de la topologie"
             elif (state := item.container.status) != "running":
                 yield f"{name} : {state}"
@@ -69,7 +75,9 @@ def _by_rules(
         rows = expected_containers(cluster.topology)
         command = f"docker inspect --format '{{{{.Name}}}} {{{{json {show}}}}}' {_all(cluster)}"
         if kernels:
-            command += "\n" + inside_command(cluster, rows[0].name, "sh", "-c", inside.READ_PROC)
+            command += "\n" + inside_command(
+                cluster, rows[0].name, "sh", "-c", confinement.READ_PROC
+            )
         count = f"{len(rows)} conteneurs : {good}"
         if vip_note and (names := [row.name for row in rows if row.rights.host_network]):
             count += f" ; sauf {', '.join(names)} : {vip_note} (CT-30)"
@@ -82,12 +90,14 @@ def _faults(
     cluster: Cluster, rules: tuple[Rule, ...], kernels: tuple[KernelRule, ...]
 ) -> Iterator[str]:
     for row in expected_containers(cluster.topology):
-        if row.name not in fleet.inspected(cluster):
+        if row.name not in confinement.inspected(cluster):
             yield f"{row.name} : absent"
             continue
-        found = [fault for rule in rules for fault in rule(row, fleet.inspected(cluster)[row.name])]
+        found = [
+            fault for rule in rules for fault in rule(row, confinement.inspected(cluster)[row.name])
+        ]
         if kernels:
-            read = fleet.proc_states(cluster)[row.name]
+            read = confinement.proc_states(cluster)[row.name]
             found += [fault for rule in kernels for fault in rule(row, read)]
         yield from (f"{row.name} : {fault}" for fault in found)
 
@@ -148,7 +158,7 @@ def _bases(cluster: Cluster) -> Finding:
 
 def _security_updates(cluster: Cluster) -> Finding:
     """Check that the images in use include Debian's recent security updates."""
-    found = {one.container.image_id for one in fleet.inspected(cluster).values()}
+    found = {one.container.image_id for one in confinement.inspected(cluster).values()}
     day = freshness.as_of(cluster.home, found)
     if day is None:
         raise CitadelleError("date des paquets inconnue : une image en marche a disparu")
@@ -168,7 +178,7 @@ CONTROLS = (
             "comptes de la table",
             ".Config.User",
             confinement.account,
-            kernels=(inside.process_accounts,),
+            kernels=(confinement.process_accounts,),
         ),
     ),
     Control(
@@ -179,7 +189,7 @@ CONTROLS = (
             "CapAdd, CapPrm, CapEff, CapBnd conformes ; CapInh et CapAmb vides, hors résolveur",
             ".HostConfig.CapAdd",
             confinement.added_capabilities,
-            kernels=(inside.process_capabilities,),
+            kernels=(confinement.process_capabilities,),
             vip_note="NET_ADMIN et NET_RAW transmises à keepalived",
         ),
     ),
@@ -191,7 +201,7 @@ CONTROLS = (
             "ni privilégié ni sans no-new-privileges",
             ".HostConfig.SecurityOpt",
             confinement.privilege,
-            kernels=(inside.no_new_privileges,),
+            kernels=(confinement.no_new_privileges,),
         ),
     ),
     Control(
@@ -202,7 +212,7 @@ CONTROLS = (
             "filtre en place (Seccomp: 2), aucune protection retirée",
             ".HostConfig.SecurityOpt",
             confinement.protections,
-            kernels=(inside.seccomp,),
+            kernels=(confinement.seccomp,),
         ),
     ),
     Control(
@@ -213,7 +223,7 @@ CONTROLS = (
             "seuls les données et les tmpfs listés s'écrivent",
             ".HostConfig.ReadonlyRootfs",
             confinement.root_file_system,
-            kernels=(inside.writable_mounts,),
+            kernels=(confinement.writable_mounts,),
         ),
     ),
     Control(
@@ -297,4 +307,55 @@ CONTROLS = (
     Control("CT-21", "Images faites d'une même base, connue par son empreinte", (), _bases),
     Control("CT-22", "Corrections de Debian reçues", (f"{CIS}4.4",), _security_updates),
     Control("CT-23", "Les disques dédiés sont montés, et portent leurs données", (), _disks),
+)
+
+
+def vip_table_faults(topology: Topology, node: str, listed: str) -> Iterator[str]:
+    """Yield each extra or missing rule in the nftables table of the virtual address."""
+    start = f"ip daddr {topology.vip}"
+    dnat = [
+        f"{start} tcp dport {port} fib daddr type local dnat to {target}"
+        for port, target in vip.forwards(topology, node).items()
+    ]
+    # Each rule appears twice: for remote clients, and for those of the host itself.
+    wanted = [*dnat, *dnat]
+    wanted += [
+        f"{start} ct state established,related accept",
+        f"{start} ip protocol != icmp reject",
+    ]
+    for line in map(str.strip, COUNTER.sub("", listed).splitlines()):
+        if line in wanted:
+            wanted.remove(line)
+        elif line and not line.startswith(("table ", "chain ", "type ", "}")):
+            yield f"règle en trop : {line}"
+    yield from (f"règle absente : {line}" for line in wanted)
+
+
+def _virtual_address(cluster: Cluster) -> Finding:
+    topology = cluster.topology
+    if not topology.vip:
+        return conclude([], "VIRTUAL_ADDRESS vide : ni keepalived ni VRRP", "invoke status")
+    argv = ("nft", "list", "table", "ip", vip.table(topology))
+    names = [vip.container(node) for node in topology.vip_nodes]
+
+    def faults(node: str) -> Iterator[str]:
+        return vip_table_faults(topology, node, inside(cluster, vip.container(node), *argv))
+
+    machines = holders(topology, containers.health(cluster))
+    found = [*filter(None, [problem(topology, machines)]), *on_each(topology.vip_nodes, faults)]
+    good = (
+        f"{topology.vip} sur {', '.join(machines)}, ports "
+        f"{', '.join(map(str, vip.ports(topology)))} seuls ; {', '.join(names)} : réseau de la "
+        "machine, NET_ADMIN et NET_RAW, sans root ; VRRP sans authentification (docs/securite.md)"
+    )
+    return conclude(found, good, inside_command(cluster, names[0], *argv))
+
+
+VIP_CONTROLS = (
+    Control(
+        "CT-30",
+        "Adresse virtuelle : un seul porteur, les seuls ports des bases",
+        (),
+        _virtual_address,
+    ),
 )

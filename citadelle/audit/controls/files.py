@@ -26,7 +26,7 @@ from citadelle.deploy import delivery, images, secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 from citadelle.model.topology.roles import Container, files_uid
 from citadelle.pki.site import folder
 

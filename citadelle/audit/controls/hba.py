@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import cached, conclude, on_each, sql, sql_command
+from citadelle.audit.reads import cached, conclude, inside, on_each, sql, sql_command
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import directory
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import BACKUP_ROLE
 
@@ -39,6 +40,9 @@ HOST_MASK = "255.255.255.255"
 METHODS = {"hostssl": ("scram-sha-256", "cert", "reject"), "local": ("peer", "reject")}
 CIS = "CIS PostgreSQL 17 v1.1.0, 5.4"
 MANUAL = "Manuel PostgreSQL 17, 20.1"
+
+LDAP_CONF = f"/etc/citadelle/{directory.CONFIGURATION}"
+LDAP_TLS_LINES = (f"TLS_CACERT /etc/citadelle/{directory.AUTHORITY}", "TLS_REQCERT demand")
 
 
 @dataclass(frozen=True)
@@ -213,4 +217,50 @@ CONTROLS = (
         _socket,
     ),
     Control("PG-06", "Ce qu'aucune ligne ne nomme est refusé", (MANUAL,), _default_reject),
+)
+
+
+def _ldap(cluster: Cluster) -> Finding:
+    s = cluster.settings
+    people = s.catalog.ldap_accounts
+    wanted = {f"{key}={value}" for key, value in directory.hba_options(s).items()}
+
+    def faults(node: str) -> Iterator[str]:
+        found = [rule for rule in rules(cluster, node) if rule.method == "ldap"]
+        for rule in found:
+            if undeclared := sorted({*rule.users} - {*people}):
+                yield f"{rule} : {', '.join(undeclared)} sans « ldap: oui »"
+            # PostgreSQL adds the scope. No value is shown: one may be a password.
+            if {one for one in rule.options if not one.startswith("ldapscope=")} != wanted:
+                yield f"{rule} : autre annuaire que celui de .env, sans TLS, ou avec un secret"
+        if found and people:
+            lines = inside(cluster, node, "cat", LDAP_CONF).splitlines()
+            yield from (
+                f"{LDAP_CONF} sans « {line} »" for line in LDAP_TLS_LINES if line not in lines
+            )
+
+    good = "aucun rôle ne dépend d'un annuaire"
+    if people:
+        good = (
+            f"choix de .env : {directory.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
+            f"{s.ldap_ca}, juge le mot de passe de {', '.join(people)} ; PostgreSQL le reçoit "
+            "dans TLS, sans SCRAM"
+        )
+    query = "SELECT line_number, user_name, options FROM pg_hba_file_rules WHERE auth_method='ldap'"
+    return conclude(on_each(cluster.pg, faults), good, sql_command(cluster, cluster.pg[0], query))
+
+
+def _role_limits(cluster: Cluster) -> Finding:
+    faults = (why for _, why in cluster.settings.declared.unlimited())
+    return conclude(faults, "aucune valeur vide", "cat databases.yml")
+
+
+LDAP_CONTROL = Control(
+    "PG-07",
+    "L'annuaire ne juge que les rôles déclarés, en TLS vérifié",
+    ("Manuel PostgreSQL 17, 20.10",),
+    _ldap,
+)
+ROLE_LIMITS_CONTROL = Control(
+    "PG-08", "Aucune limite d'un rôle n'est levée par une valeur vide", (), _role_limits
 )

@@ -9,16 +9,15 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from citadelle.audit.control import Finding
-from citadelle.audit.controls import fleet
+from citadelle.audit.controls import confinement
 from citadelle.audit.controls.rights import Expected, expected_containers
 from citadelle.audit.reads import cached, conclude, inside_command
 from citadelle.clients import engine, keeper, namespace
 from citadelle.clients.confined import owned
 from citadelle.clients.engine.networks import Network
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
+from citadelle.model.topology import NETWORKS, Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.networks import NETWORKS
 
 PUBLISHED, OUTGOING = "front", "out"
 # A nearby host accepts or refuses a connection within milliseconds.
@@ -181,8 +180,8 @@ def check_networks(cluster: Cluster) -> Finding:
     known = {cluster.topology.container(row.name) for row in expected_containers(cluster.topology)}
     known |= {
         cluster.topology.container(name)
-        for name, i in fleet.inspected(cluster).items()
-        if fleet.is_operator_container(i)
+        for name, i in confinement.inspected(cluster).items()
+        if confinement.is_operator_container(i)
     }
 
     def faults() -> Iterator[str]:

@@ -13,7 +13,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import encryption, versions
+from citadelle.audit.controls import versions
 from citadelle.audit.controls.patroni import curl
 from citadelle.audit.controls.poolers import WRONG_PASSWORD, login_command, refused, wrong_password
 from citadelle.audit.reads import (
@@ -35,6 +35,50 @@ CIS = "CIS PostgreSQL 17 v1.1.0, "
 # (GHSA-xg4h-6gfc-h4m8, GHSA-6vch-q96h-7gc3).
 ETCD_FIXED = (3, 5, 33)
 LOG = "/var/log/citadelle"
+
+NODE_FOLDERS = {
+    "/var/lib/citadelle": "données",
+    "/var/lib/wal": "WAL",
+    "/var/log/citadelle": "journal",
+}
+REPOSITORY_FOLDERS = {
+    "/var/lib/pgbackrest/backup": "sauvegardes",
+    "/var/lib/pgbackrest/archive": "WAL archivé",
+    "/var/lib/pgbackrest/drill": "essais de restauration",
+}
+# This script takes the path of sysfs and some folders, and prints the unencrypted folders with
+# their device. An LVM or RAID device is encrypted if all its underlying devices are. dm-integrity
+# and dm-verity also have a CRYPT- prefix, but do not encrypt.
+LIST_UNENCRYPTED = """
+encrypted() (
+  grep -Eqs '^CRYPT-(LUKS|PLAIN)' "$1/dm/uuid" && exit
+  [ ! -e "$1/partition" ] || set -- "$1/.."
+  for below in "$1"/slaves/*; do [ -e "$below" ] && encrypted "$below" || exit 1; done
+)
+sys=$1; shift
+for folder; do
+  [ -e "$folder" ] || continue
+  device=$(stat --format=%Hd:%Ld "$folder") || exit
+  encrypted "$sys/dev/block/$device" || echo "$folder $device"
+done
+"""
+
+
+def _encryption_at_rest(cluster: Cluster) -> Finding:
+    """Check in each server's sysfs that data, WAL, logs and backups are stored on dm-crypt."""
+    topology = cluster.topology
+    folders = dict.fromkeys(cluster.pg, NODE_FOLDERS) | {
+        f"{n}-jobs": REPOSITORY_FOLDERS for n in topology.backup
+    }
+
+    def faults(name: str) -> Iterator[str]:
+        output = inside(cluster, name, "sh", "-c", LIST_UNENCRYPTED, "sh", "/sys", *folders[name])
+        rows = map(str.split, output.splitlines())
+        if clear := ", ".join(f"{folders[name][folder]} ({device})" for folder, device in rows):
+            yield f"sans dm-crypt sur {topology.container(name).machine.name} : {clear}"
+
+    good = "données, WAL, journaux et sauvegardes sur dm-crypt"
+    return conclude(on_each([*folders], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")
 
 
 def _collector(cluster: Cluster) -> Finding:
@@ -166,7 +210,7 @@ def _channel_binding(cluster: Cluster) -> Finding:
 
 
 CONTROLS = (
-    Control("LI-04", "Données chiffrées au repos", (), encryption._encryption_at_rest),
+    Control("LI-04", "Données chiffrées au repos", (), _encryption_at_rest),
     Control("LI-05", "Chien de garde", ("Manuel Patroni, Watchdog support",), _watchdog),
     Control("LI-07", "etcd sans faille connue", (), _etcd_version),
     Control("LI-08", "Jetons d'etcd signés", (), _tokens),

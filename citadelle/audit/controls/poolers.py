@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import client_tls
+from citadelle.model.network import listeners
 
 Check = Callable[[Cluster], Finding]
 KEYS = "/etc/citadelle/tls"
@@ -83,8 +83,8 @@ def _expect(expected: Mapping[str, str]) -> Check:
 
 def _clients(cluster: Cluster) -> Finding:
     s = cluster.settings
-    suites = {"client_tls_ciphers": client_tls.TLS12_CIPHERS} if client_tls.allows_tls12(s) else {}
-    protocols = {"client_tls_protocols": client_tls.pooler_tls_protocols(s)}
+    suites = {"client_tls_ciphers": listeners.TLS12_CIPHERS} if listeners.allows_tls12(s) else {}
+    protocols = {"client_tls_protocols": listeners.pooler_tls_protocols(s)}
     return _expect(CLIENTS | protocols | suites)(cluster)
 
 

@@ -13,7 +13,7 @@ from citadelle.audit.reads import (
     parameters,
     parameters_command,
 )
-from citadelle.backup import backups, drilled, repository
+from citadelle.backup import backups, repository
 from citadelle.clients import pgbackrest
 from citadelle.model.cluster import Cluster
 
@@ -43,7 +43,7 @@ def _restorable(cluster: Cluster) -> Finding:
 def _restore_drill(cluster: Cluster) -> Finding:
     found = repository.observe(cluster.topology)
     return conclude(
-        drilled.drill_warnings(found), drilled.drill_summary(found), "invoke drill.restore"
+        backups.drill_warnings(found), backups.drill_summary(found), "invoke drill.restore"
     )
 
 

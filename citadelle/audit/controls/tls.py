@@ -11,11 +11,12 @@ from typing import cast
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import probes, resolvers
+from citadelle.audit.controls import probes
 from citadelle.audit.controls.probes import ClientCert, TlsEndpoint
 from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
+from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import client_tls
+from citadelle.model.network import dns_names, listeners
 from citadelle.model.network.listeners import LISTENERS, ClientAuth, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import certificates
@@ -38,6 +39,42 @@ LOOPBACK = {
     "pgbouncer": ("pgbouncer_port",),
     "watch": ("alerts_port",),
 }
+
+LIST_DNS_TABLE = ("nft", "list", "table", "inet", "citadelle_noms")
+
+
+def _dns_egress(cluster: Cluster) -> Finding:
+    """Check the addresses that the filter allows for each DNS name, and who may query the DNS."""
+    found = {one.name: servers for one, servers in dns_names.resolving(cluster.topology).items()}
+    if not found:
+        return Finding(True, "aucun nom DNS : que des adresses", "invoke flows")
+    seen: dict[str, None] = {}
+
+    def faults(container: str) -> Iterator[str]:
+        rules = inside(cluster, container, *LIST_DNS_TABLE)
+        for number, server in enumerate(found[container]):
+            if not (addresses := _set_addresses(rules, number)):
+                yield f"{server.name} n'a pas d'adresse (« invoke logs --node {container} »)"
+            for address in addresses:
+                if not dns_names.is_allowed(cluster.settings, address):
+                    yield f"{server.name} mène à {address}"
+            seen[f"{server.name}:{server.port} → {', '.join(addresses)}"] = None
+        # This lookup does not run as the resolver's user, so the filter must refuse it at once.
+        if inside(
+            cluster, container, "sh", "-c", dns.LOOKUP, "ask", found[container][0].name
+        ).strip():
+            yield "un autre compte que celui du résolveur interroge le DNS"
+
+    wrong = on_each(found, faults)
+    return conclude(
+        wrong, "\n".join(seen), inside_command(cluster, next(iter(found)), *LIST_DNS_TABLE)
+    )
+
+
+def _set_addresses(rules: str, number: int) -> list[str]:
+    """Return a server's addresses from nft's listing (see docker/pod/resolver.py)."""
+    body = re.search(rf"set adresses{number} \{{([^}}]*)\}}", rules)
+    return re.findall(r"\d+(?:\.\d+){3}", body[1]) if body else []
 
 
 @cached
@@ -94,9 +131,7 @@ def _expected_alert(listener: Listener) -> str:
 
 
 def _no_downgrade(cluster: Cluster) -> Finding:
-    strict = (
-        e for e in _all(cluster) if not client_tls.accepts_tls12(cluster.settings, e.listener)
-    )
+    strict = (e for e in _all(cluster) if not listeners.accepts_tls12(cluster.settings, e.listener))
     found = {
         endpoint: probes.refusal(endpoint, _legacy_context(cluster, endpoint))
         for endpoint in strict
@@ -107,23 +142,23 @@ def _no_downgrade(cluster: Cluster) -> Finding:
         if not re.search(_expected_alert(endpoint.listener), reason)
     ]
     good = f"{len(found)} ports : TLS 1.2 et antérieurs refusés par une alerte TLS"
-    if client_tls.allows_tls12(cluster.settings):
+    if listeners.allows_tls12(cluster.settings):
         good += " ; celles des applications : voir TL-10"
     return conclude(faults, good, _command(cluster, "-tls1_2"))
 
 
 def _old_clients(cluster: Cluster) -> Finding:
     """Where .env allows TLS 1.2, check that strong suites are accepted and all others refused."""
-    if not client_tls.allows_tls12(cluster.settings):
+    if not listeners.allows_tls12(cluster.settings):
         return conclude([], "CLIENT_TLS_MIN=1.3 : aucun client en TLS 1.2", "grep TLS_MIN .env")
-    found = [e for e in _all(cluster) if client_tls.accepts_tls12(cluster.settings, e.listener)]
+    found = [e for e in _all(cluster) if listeners.accepts_tls12(cluster.settings, e.listener)]
     # This also covers TLS 1.0 and 1.1, whose suites are all among the weak ones.
-    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in client_tls.TLS12_SUITES)))
+    weak = ":".join(("ALL", "COMPLEMENTOFALL", *(f"!{suite}" for suite in listeners.TLS12_SUITES)))
 
     def faults() -> Iterator[str]:
         for endpoint in found:
             if why := _handshake(
-                endpoint, _legacy_context(cluster, endpoint, client_tls.TLS12_CIPHERS)
+                endpoint, _legacy_context(cluster, endpoint, listeners.TLS12_CIPHERS)
             ):
                 yield f"{endpoint} : TLS 1.2 refusé ({why})"
             why = _handshake(endpoint, _legacy_context(cluster, endpoint, weak))
@@ -132,7 +167,7 @@ def _old_clients(cluster: Cluster) -> Finding:
 
     good = (
         f"Choix de .env, CLIENT_TLS_MIN=1.2 : {len(found)} ports des applications acceptent "
-        f"TLS 1.2, et refusent toute autre suite que {', '.join(client_tls.TLS12_SUITES)}"
+        f"TLS 1.2, et refusent toute autre suite que {', '.join(listeners.TLS12_SUITES)}"
     )
     option = f"-tls1_2 -cipher '{weak}:@SECLEVEL=0'"
     return conclude(faults(), good, probes.tls_command(cluster, found[0], option, None))
@@ -283,8 +318,6 @@ CONTROLS = (
     Control("TL-06", "Rien ne répond en clair", (), _rejects_cleartext),
     Control("TL-07", "Les ports TCP prévus, aucun de plus", (), _ports),
     Control("TL-08", "Un flot muet ne prend pas les places des autres", (), _connection_limits),
-    Control(
-        "TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), resolvers._dns_egress
-    ),
+    Control("TL-09", "Un nom DNS n'ouvre de sortie que vers son serveur", (), _dns_egress),
     Control("TL-10", "TLS 1.2 : par choix seulement, et suites fortes", (), _old_clients),
 )

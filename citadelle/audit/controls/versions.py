@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Each row has a component, its containers, and a command whose first line gives its version.
 # PostgreSQL and Patroni are asked through their own protocols instead.

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import cli, hosts
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 Json = dict[str, Any]
 # Calls are mostly reads, so an engine that takes longer than this is stuck.

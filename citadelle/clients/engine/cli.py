@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 # An error quotes at most this many lines of output. The rest is in the component's log.
 ERROR_LINES = 8

@@ -13,7 +13,7 @@ import yaml
 
 from citadelle.base import files
 from citadelle.clients.engine import api, cli, containers, hosts, images, podman, system
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 
 # Compose recreates or stops containers, and PostgreSQL alone may take a minute to stop.
 SECONDS = 300

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 NEVER = datetime.min.replace(tzinfo=UTC)
 # This bounds the calls that wait for no program, so that a slow engine cannot delay a failover.

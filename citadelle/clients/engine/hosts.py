@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from citadelle.clients import tunnel
 from citadelle.clients.engine import proxies
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 Found = TypeVar("Found")
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from citadelle.clients.engine import api, cli, hosts, proxies
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 # This allows for a gigabyte at 10 Mbit/s, or for a build on a slow machine with a slow mirror.
 SECONDS = 1800

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from itertools import chain
 
 from citadelle.clients.engine import api, containers, hosts, images, networks, volumes
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 
 def names(kind: str, machines: Iterable[Machine] = (HERE,), **labels: str | None) -> list[str]:

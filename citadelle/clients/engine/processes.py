@@ -12,7 +12,7 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from citadelle.clients.engine import api, cli, hosts
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Each chunk of output starts with its stream and its size (Engine API, "Stream format").
 HEADER = struct.Struct(">BxxxI")

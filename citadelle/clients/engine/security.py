@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from citadelle.clients.engine import api, containers, hosts, podman
 from citadelle.clients.engine.containers import Container, Port
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 NAMESPACES = ("PidMode", "IpcMode", "UTSMode", "UsernsMode")
 # These label prefixes belong to Citadelle, Compose and the engine.

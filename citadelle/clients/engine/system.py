@@ -9,7 +9,7 @@ from functools import cache
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import api, cli, hosts
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 DOCKER, PODMAN = "Docker", "Podman"
 # These are the oldest versions that the project has been run on.

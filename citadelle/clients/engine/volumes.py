@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from citadelle.clients.engine import api, cli, hosts, podman
-from citadelle.model.topology.machine import LocatedName, Machine
+from citadelle.model.topology.inventory import LocatedName, Machine
 
 # Deleting terabytes of files can take this long.
 REMOVE_SECONDS = 24 * 3600

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import IO
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, namespace, pipes
+from citadelle.clients import engine, namespace, streams
 from citadelle.clients.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts
@@ -101,7 +101,7 @@ def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> 
     container = confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
     argv, line = container.command("sh", "-c", PSQL, "sh", dsn, stdin=True), b""
     try:
-        with pipes.pipe_through("Le chargement", argv, feed, on_message) as lines:
+        with streams.pipe_through("Le chargement", argv, feed, on_message) as lines:
             for line in lines:
                 rows += int(line[5:]) if line[:5] == b"COPY " and line[5:-1].isdigit() else 0
     except CitadelleError as error:

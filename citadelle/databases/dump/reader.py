@@ -6,8 +6,10 @@ undone: byte order mark, UTF-16, CRLF and the console's code page.
 
 from __future__ import annotations
 
+import codecs
 import gzip
 import io
+import re
 import shutil
 import tarfile
 import time
@@ -21,9 +23,10 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import jobs, pipes
+from citadelle.clients import jobs, streams
 from citadelle.clients.confined import Volume
-from citadelle.databases.dump import charset, dump_text, dumpall_text, loader
+from citadelle.databases.dump import dump_text, dumpall_plan, loader
+from citadelle.databases.dump.dump_text import ENCODING
 from citadelle.databases.dump.load_job import Lines, Report, with_progress
 from citadelle.model.topology import Topology
 
@@ -32,6 +35,18 @@ HEAD_LINES = 100
 RESTORE = "exec pg_restore --create --file=-"
 # A directory dump is first copied into an anonymous volume of pg_restore's container.
 UNPACKED = f"tar --extract --directory=/tmp && {RESTORE} /tmp"
+
+BOM_CODECS = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+# The code pages in which PowerShell's ">" may decode pg_dump's output, turning "é" into "├®".
+CODE_PAGES = ("cp850", "cp437", "cp1252")
+# What é, è, à, ç and their capitals become there, from UTF-8 (True) or from WIN1252 (False).
+MISREAD = {True: "├Ã", False: "ÚÞÓþ╔╚ΘΦατ\ufffd"}
+HEAD_CHARACTERS = 1000
+DUMP_AGAIN = "Refaites le dump par « pg_dump --file », sans « > »."
 
 
 class _ProgressFile(io.FileIO):
@@ -82,8 +97,8 @@ def kind(path: Path, *, script: bool = False) -> Kind:
     with _opened(path) as file:
         if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
             return Kind.DUMP
-        sql = map(bytes.rstrip, charset.text_lines(file, misread_code_page(path)))
-        if dumpall_text.FIRST in (head := [*islice(sql, HEAD_LINES)]):
+        sql = map(bytes.rstrip, text_lines(file, misread_code_page(path)))
+        if dumpall_plan.FIRST in (head := [*islice(sql, HEAD_LINES)]):
             return Kind.DUMPALL
         if not any(head) or b"\0" in b"".join(head):
             raise CitadelleError(
@@ -104,7 +119,7 @@ def misread_code_page(path: Path) -> str:
     if path.is_dir():
         return ""
     with _opened(path) as file:
-        return charset.detect_code_page(file) if charset.bom_codec(file) else ""
+        return detect_code_page(file) if bom_codec(file) else ""
 
 
 def lines(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
@@ -126,7 +141,7 @@ def _directory(topology: Topology, leader: str, path: Path, report: Report) -> L
 
     container = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
     argv = container.command("sh", "-c", UNPACKED, stdin=True)
-    with pipes.pipe_through("pg_restore", argv, feed) as sql:
+    with streams.pipe_through("pg_restore", argv, feed) as sql:
         yield from with_progress(sql, report)
 
 
@@ -134,11 +149,13 @@ def _file(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
     with _opened(path, report) as file:
         start = file.peek(len(CONTENTS))
         if not start.startswith((CUSTOM, CONTENTS.encode())):
-            yield from charset.text_lines(file, misread_code_page(path))
+            yield from text_lines(file, misread_code_page(path))
             return
         script = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
         argv = loader.confined(topology, leader).command("sh", "-c", script, stdin=True)
-        with pipes.pipe_through("pg_restore", argv, lambda to: shutil.copyfileobj(file, to)) as sql:
+        with streams.pipe_through(
+            "pg_restore", argv, lambda to: shutil.copyfileobj(file, to)
+        ) as sql:
             yield from sql
 
 
@@ -155,3 +172,79 @@ def _opened(path: Path, report: Report = lambda _: None) -> Iterator[io.Buffered
             raise CitadelleError(
                 f"{path} : sa compression est abîmée, ou il est tronqué."
             ) from None
+
+
+def bom_codec(file: io.BufferedReader[Any]) -> str:
+    """Return the codec that a file's byte order mark names, if it has one."""
+    return next((codec for mark, codec in BOM_CODECS.items() if file.peek(3).startswith(mark)), "")
+
+
+def detect_code_page(file: io.BufferedReader[Any]) -> str:
+    """Return the code page in which a file with a BOM had its UTF-8 misread, or "".
+
+    Raises:
+        CitadelleError: when the text was misread and cannot be restored with certainty.
+    """
+    # Scores each code page that fits every line: the Western characters it gives, minus the others.
+    pages, damage, utf8 = dict.fromkeys(CODE_PAGES, 0), 0, True
+    for number, line in enumerate(_decoded_lines(file)):
+        if not number and line.startswith(("PGDMP", "toc.dat")):
+            raise CitadelleError(f"PowerShell a abîmé cette archive. {DUMP_AGAIN}")
+        if line.isascii():
+            utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
+            continue
+        read = {page: _as_utf8(line, page) for page in pages}
+        pages = {page: pages[page] + _western_score(text) for page, text in read.items() if text}
+        damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
+    if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
+        return best
+    if damage > 0 or any(pages.values()):
+        raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {DUMP_AGAIN}")
+    return ""
+
+
+def _as_utf8(line: str, page: str) -> str:
+    try:
+        return line.encode(page).decode()
+    except UnicodeError:
+        return ""
+
+
+def _western_score(text: str) -> int:
+    plain, known = (len(text.encode(codec, "ignore")) for codec in ("ascii", "cp1252"))
+    return (known - plain) - (len(text) - known)
+
+
+def _decoded_lines(file: io.BufferedReader[Any]) -> Iterator[str]:
+    try:
+        with io.TextIOWrapper(file, bom_codec(file), newline="\n") as text:
+            yield from text
+    except UnicodeError:
+        raise CitadelleError(
+            f"Ce fichier est tronqué, ou mêle deux encodages. {DUMP_AGAIN}"
+        ) from None
+
+
+def text_lines(file: io.BufferedReader[Any], page: str = "") -> Iterator[bytes]:
+    """Return a file's lines as pg_dump wrote them; a file with a BOM is converted to UTF-8."""
+    codec = bom_codec(file)
+    # CRLF is converted only in a dump: in a script's literals it may be intended.
+    start = file.peek(1).decode(codec or "latin1", "ignore")
+    crlf = re.search("-- PostgreSQL database (cluster )?dump\r\n", start[:HEAD_CHARACTERS])
+    found = _recoded(_decoded_lines(file), page) if codec else file
+    return (line.replace(b"\r\n", b"\n") for line in found) if crlf else found
+
+
+def _recoded(text: Iterator[str], page: str) -> Iterator[bytes]:
+    # The encoding is replaced only among settings and comments: elsewhere the line may be data.
+    previous = b""
+    for line in text:
+        data = line.encode(page or "utf-8")
+        if previous.startswith((b"SET ", b"--")) or not previous:
+            data = (
+                ENCODING.sub(b"SET client_encoding = 'UTF8';", data)
+                if ENCODING.match(data)
+                else data
+            )
+        previous = data if data.strip() else previous
+        yield data

@@ -25,9 +25,9 @@ from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, role_settings
 from citadelle.databases.comparison import Inventory
-from citadelle.databases.imports import import_comparison
 from citadelle.model.catalog import DBA, GROUP_PROFILES
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import literal
 
 # The name of the role and publication that docs/exemples/ancien_serveur.sql creates at the source.
 ACCOUNT = "citadelle"
@@ -114,6 +114,57 @@ SELECT pg_catalog.setval(
 FROM pg_catalog.json_array_elements({}) AS one;
 """
 
+RunSql = Callable[[str], str]
+
+# The application waits during the count, so only the smallest tables are counted, up to this total.
+COUNTED_BYTES = 128 * 2**20
+# Works on PostgreSQL 11 and later, with any account.
+CATALOG = """
+WITH known (class, id, owner, acl) AS (
+  SELECT tableoid, oid, nspowner, nspacl FROM pg_namespace WHERE nspname !~ '^pg_'
+  UNION ALL SELECT tableoid, oid, relowner, relacl FROM pg_class
+    WHERE relnamespace::regnamespace::text !~ '^pg_'
+  UNION ALL SELECT tableoid, oid, proowner, proacl FROM pg_proc
+  UNION ALL SELECT tableoid, oid, typowner, typacl FROM pg_type WHERE typtype IN ('d', 'e', 'r')
+  UNION ALL SELECT tableoid, oid, NULL, NULL FROM pg_constraint WHERE contype <> 'n'
+  UNION ALL SELECT tableoid, oid, NULL, NULL FROM pg_trigger WHERE NOT tgisinternal
+  UNION ALL SELECT tableoid, oid, NULL, NULL FROM pg_policy
+  UNION ALL SELECT tableoid, oid, NULL, NULL FROM pg_event_trigger
+  UNION ALL SELECT tableoid, oid, NULL, NULL FROM pg_extension),
+objects AS (
+  SELECT upper(type) || ' ' || replace(identity, '"', '') AS name, owner, acl
+  FROM known, pg_identify_object(class, id, 0)
+  WHERE id >= 16384
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, id, 'e')))
+SELECT jsonb_build_object('database', to_jsonb(d), 'owner', pg_get_userbyid(datdba),
+  'encoding', pg_encoding_to_char(encoding),
+  'objects', ARRAY(SELECT jsonb_build_array(name, pg_get_userbyid(owner)) FROM objects),
+  'rights', ARRAY(SELECT jsonb_build_array(coalesce(rolname, 'PUBLIC'),
+      privilege_type || ' ON ' || name)
+    FROM objects, aclexplode(acl) LEFT JOIN pg_roles r ON r.oid = grantee WHERE grantee <> owner),
+  'settings', ARRAY(SELECT jsonb_build_array(coalesce(rolname, ''), setconfig)
+    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole
+    WHERE setdatabase = d.oid OR setdatabase = 0 AND (setrole = datdba OR rolname = {}
+      OR setrole IN (SELECT owner FROM objects)) ORDER BY setdatabase),
+  'unfollowed', ARRAY(SELECT oid::regclass FROM pg_class
+    WHERE relkind = 'm' AND relispopulated OR relkind = 'r' AND relpersistence = 'u'))
+FROM pg_database d WHERE datname = current_database();
+"""
+ROWS_THERE = rf"""
+SELECT format('SELECT json_build_array(%L, count(*)) FROM ONLY %s', name, name) FROM (
+  SELECT prrelid::regclass AS name,
+    sum(pg_relation_size(prrelid)) OVER (ORDER BY pg_relation_size(prrelid), prrelid) AS bytes
+  FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = {{}}
+) AS tables WHERE bytes <= {COUNTED_BYTES} \gexec
+"""  # noqa: S608  # a number
+# Not count(*): the planner would run the application's index expressions as the superuser.
+ROWS_HERE = r"""
+SELECT format('COPY %s TO ''/dev/null''', {}::regclass) AS counting \gset
+:counting;
+\echo :ROW_COUNT
+"""
+PROVIDERS = {"i": "icu", "b": "builtin"}
+
 
 @dataclass(frozen=True)
 class Import:
@@ -158,7 +209,7 @@ class Import:
                 + (f", et {quantity(len(found) - 1, 'autre')}." if len(found) > 1 else ".")
             )
         one, (before, former, _) = s.catalog.database(self.database), self._inspect_source(source)
-        here = import_comparison.read_inventory(self._here, one.owner)[0]
+        here = read_inventory(self._here, one.owner)[0]
         warn(comparison.locale_differences(before.options, here.options))
         self._here(
             role_settings.carry_over_sql(before, former, one.owner, one.name, dict(one.settings))
@@ -175,9 +226,7 @@ class Import:
     def _inspect_source(self, dsn_query: str = STORED_DSN) -> tuple[Inventory, str, list[str]]:
         """Return the source's inventory, its application role and its unreplicated relations."""
         role = self.cluster.settings.databases[self.database]
-        found, owner, empty = import_comparison.read_inventory(
-            partial(self._there, dsn_query=dsn_query), role
-        )
+        found, owner, empty = read_inventory(partial(self._there, dsn_query=dsn_query), role)
         roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
         roles |= {role} & found.settings.keys()
         return found, role_settings.application_role(found, roles, role, owner), empty
@@ -187,12 +236,12 @@ class Import:
         one = self.cluster.settings.catalog.database(self.database)
         (before, former, empty), here = (
             self._inspect_source(),
-            import_comparison.read_inventory(self._here, one.owner)[0],
+            read_inventory(self._here, one.owner)[0],
         )
         notes = [f"Contenu non copié : {', '.join(empty)}."] if empty else []
         if rows:
-            before.rows = import_comparison.count_source_rows(self._there, ACCOUNT)
-            here.rows = import_comparison.count_target_rows(self._here, before.rows)
+            before.rows = count_source_rows(self._there, ACCOUNT)
+            here.rows = count_target_rows(self._here, before.rows)
         if uncounted := self._state()[0] - len(before.rows):
             why = "trop grandes" if rows else "--finish les compte"
             notes.append(f"Lignes non comptées ({why}) : {quantity(uncounted, 'table')}.")
@@ -323,3 +372,32 @@ def _literal(text: str) -> str:
 def _listed(rows: Iterable[str]) -> str:
     """Return rows of JSON as one SQL literal."""
     return _literal(json.dumps([json.loads(row) for row in rows]))
+
+
+def read_inventory(run: RunSql, role: str) -> tuple[Inventory, str, list[str]]:
+    """Return a database's inventory (no row counts), its owner and its unreplicated relations."""
+    output = json.loads(run(CATALOG.format(literal(role))))
+    row = output["database"]
+    provider = PROVIDERS.get(row.get("datlocprovider"), "libc")
+    options = {
+        "ENCODING": output["encoding"],
+        "LOCALE_PROVIDER": provider,
+        f"{provider.upper()}_LOCALE": row.get("datlocale") or row.get("daticulocale") or "",
+        "LC_COLLATE": row["datcollate"],
+        "LC_CTYPE": row["datctype"],
+    }
+    found = Inventory(options, dict(output["objects"]), {*map(tuple, output["rights"])})
+    for name, setconfig in output["settings"]:
+        found.settings.setdefault(name, {}).update(role_settings.parse(setconfig))
+    return found, output["owner"], output["unfollowed"]
+
+
+def count_source_rows(run: RunSql, publication: str) -> dict[str, int]:
+    """Return the row counts of the smallest published tables at the source."""
+    return dict(map(json.loads, run(ROWS_THERE.format(literal(publication))).splitlines()))
+
+
+def count_target_rows(run: RunSql, tables: Iterable[str]) -> dict[str, int]:
+    """Return the row counts of these tables in the cluster."""
+    output = run("".join(ROWS_HERE.format(literal(table)) for table in tables))
+    return dict(zip(tables, map(int, output.split()), strict=True))

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 # Given a root and some PIDs, this prints the CPU time (µs) of each one's cgroup, v1 or v2. It
 # prints nothing for one that it cannot read; `read` counts the lines and reports the error.

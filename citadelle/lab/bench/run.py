@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import toolbox
-from citadelle.lab.bench import cpu, measure, stage, workloads
+from citadelle.deploy import compose
+from citadelle.lab.bench import cpu, measure, workloads
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
 from citadelle.model.cluster import Cluster
@@ -24,8 +24,8 @@ def usual(
         CitadelleError: when a number makes no sense, there is no primary, or a tool fails.
     """
     leader = _ready(cluster, clients, seconds, rounds)
-    cluster = toolbox.with_tools_beside(cluster, leader)
-    with stage.bare_haproxy(cluster, leader) as plain:
+    cluster = compose.with_tools_beside(cluster, leader)
+    with measure.bare_haproxy(cluster, leader) as plain:
         asked = workloads.usual(cluster.topology, leader, plain, (clients, seconds, rounds))
         parts = cpu.components(cluster.topology, leader) | {cpu.PLAIN: ("bench-haproxy",)}
         return asked, _run(cluster, asked, parts)
@@ -34,7 +34,7 @@ def usual(
 def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
     """Measure many clients of the poolers against a few direct connections; see ``usual``."""
     leader = _ready(cluster, workloads.FEW, seconds, rounds)
-    cluster = toolbox.with_tools_beside(cluster, leader)
+    cluster = compose.with_tools_beside(cluster, leader)
     crowd = workloads.many(cluster.topology, leader, (seconds, rounds))
     return crowd, _run(cluster, crowd, cpu.components(cluster.topology, leader))
 
@@ -53,15 +53,15 @@ def _ready(cluster: Cluster, *numbers: int) -> str:
 
 def _run(cluster: Cluster, asked: BenchPlan, parts: dict[str, tuple[str, ...]]) -> list[Measure]:
     steps = Steps()
-    with stage.client_container(cluster) as client:
+    with measure.client_container(cluster) as client:
         reference = asked.paths[0].target
-        with stage.tables(client, reference):
+        with measure.tables(client, reference):
             meter = cpu.Meter(cluster.topology, parts)
             return list(_measures(cluster.topology, client, asked, meter, steps))
 
 
 def _measures(
-    topology: Topology, client: stage.Client, asked: BenchPlan, meter: cpu.Meter, steps: Steps
+    topology: Topology, client: measure.Client, asked: BenchPlan, meter: cpu.Meter, steps: Steps
 ) -> Iterator[Measure]:
     for workload in asked.workloads:
         for number in range(1, asked.rounds + 1):
@@ -72,7 +72,7 @@ def _measures(
 
 
 def _measure(
-    client: stage.Client,
+    client: measure.Client,
     what: tuple[Workload, Path, int],
     bounds: tuple[int, int],
     meter: cpu.Meter,

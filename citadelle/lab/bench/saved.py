@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -13,15 +15,17 @@ from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine, pgbackrest, postgres
+from citadelle.clients.confined import Confined, Tmpfs, Volume, labels
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import images
+from citadelle.deploy import images, render
 from citadelle.lab import restore_drill
-from citadelle.lab.bench import plain_backup
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
 from citadelle.lab.load import mixed_verdict
 from citadelle.machines import data_volumes
+from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology.disk_layout import WAL, wal
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import RESTORED
 
@@ -44,6 +48,15 @@ BASE_SECONDS = 3600
 ROW_BYTES = 65
 FILL = "INSERT INTO citadelle_bench SELECT n, md5(n::text) FROM generate_series(1, %s) AS n"
 DROP = "DROP TABLE IF EXISTS citadelle_bench"
+
+# The image gives this folder to pgBackRest's account.
+SCRATCH = "/var/lib/copies"
+PLAIN_COMMAND = ("pgbackrest", f"--config={SCRATCH}/pgbackrest.conf", "--stanza=main")
+PLAIN_BACKUP, PLAIN_RESTORE = (
+    ("--type=full", "backup"),
+    (f"--pg1-path={SCRATCH}/restored", "restore"),
+)
+PLAIN_SECONDS = 24 * 3600
 
 
 def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
@@ -74,9 +87,9 @@ def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
     s, container = cluster.settings, cluster.topology.container(replica)
     copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
     base, _ = _timed(lambda: engine.execute(container, *copy, seconds=BASE_SECONDS))
-    with plain_backup.plain_pgbackrest(cluster) as plain:
-        plain_saved, _ = _timed(lambda: plain(*plain_backup.PLAIN_BACKUP))
-        plain_restored, _ = _timed(lambda: plain(*plain_backup.PLAIN_RESTORE))
+    with plain_pgbackrest(cluster) as plain:
+        plain_saved, _ = _timed(lambda: plain(*PLAIN_BACKUP))
+        plain_restored, _ = _timed(lambda: plain(*PLAIN_RESTORE))
     saved, backup = _timed(lambda: backups.take(cluster, "full", lambda _: None))
     with restore_drill.isolated_copy(cluster) as trial:
         plan, steps = target.plan(trial.source), Steps()
@@ -143,3 +156,32 @@ def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Mea
     finally:
         with suppress(psycopg.Error), connect.connection(cluster, "pooled") as connection:
             connection.execute(DROP)
+
+
+@contextmanager
+def plain_pgbackrest(cluster: Cluster) -> Iterator[Callable[..., str]]:
+    """Yield a function that runs plain pgBackRest, from the primary's disk to a local folder.
+
+    Its repository and the restored files are removed with its container.
+    """
+    topology, leader = cluster.topology, Patroni(cluster).require_leader()
+    name = topology.container(f"{leader}-bench")
+    mounts = [Volume(f"{cluster.name}_data-{leader}", DATA, read_only=True), Volume("", SCRATCH)]
+    mounts += [Volume(volume, WAL, read_only=True) for volume in wal(topology, leader)]
+    network = f"container:{topology.container(f'{leader}-net')}"
+    values = {"key": secrets.token_hex(), "processes": min(max(os.cpu_count() or 2, 2), 8)}
+    text = render.template("bench/pgbackrest.conf.j2", s=cluster.settings, **values)
+    Confined(
+        images.name(topology, "pg"),
+        network,
+        "pgbackrest",
+        mounts=[*mounts, Tmpfs()],
+        environment={"PGHOST": "@citadelle"},
+        labels=labels(cluster, copy=""),
+    ).detach(name, "sleep", str(PLAIN_SECONDS))
+    try:
+        engine.execute(name, "sh", "-c", f"cat > {SCRATCH}/pgbackrest.conf", stdin=text.encode())
+        engine.execute(name, *PLAIN_COMMAND, "stanza-create")
+        yield lambda *words: engine.execute(name, *PLAIN_COMMAND, *words, seconds=PLAIN_SECONDS)
+    finally:
+        engine.containers.remove(name)

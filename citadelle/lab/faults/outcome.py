@@ -11,7 +11,7 @@ from typing import Any
 
 from citadelle.base.numbers import decimal, quantity
 from citadelle.lab.faults.fault import Fault
-from citadelle.lab.faults.judge import Answer, SplitBrainDetector
+from citadelle.lab.faults.watch import Answer, SplitBrainDetector
 from citadelle.lab.load.result import MixedReport, Result
 from citadelle.lab.load.verdict import Verdict
 

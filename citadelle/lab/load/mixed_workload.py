@@ -22,8 +22,8 @@ from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load import mixed_verdict
 from citadelle.lab.load.load import LoadGenerator
-from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.result import ClientReport, ErrorClass, MixedReport
 from citadelle.lab.load.session import STOP_SECONDS, Connection, Dedicated

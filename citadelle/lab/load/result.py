@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from citadelle.lab.load.load_plan import THRESHOLDS, LoadPlan
+from citadelle.lab.load.pace import THRESHOLDS, LoadPlan
 from citadelle.lab.load.verdict import Verdict
 
 

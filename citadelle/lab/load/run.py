@@ -11,15 +11,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console
 from citadelle.clients import connect
-from citadelle.lab.load import live, report
-from citadelle.lab.load.ledger import Ledger
+from citadelle.lab.load import report
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
 from citadelle.lab.load.mixed_workload import running_if_mixed
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.primary import LedgerTable
 from citadelle.lab.load.session import ConnectionSource, PerRequest, Pooled
-from citadelle.lab.load.verdict import Verdict, compare
+from citadelle.lab.load.verdict import Ledger, Verdict, compare
 from citadelle.model.cluster import Cluster
 
 
@@ -67,7 +66,7 @@ def main(
         running(cluster, plan) as load,
     ):
         try:
-            live.show_progress(load)
+            report.show_progress(load)
         except KeyboardInterrupt:
             load.stop()
             console.print("Interrompu : voici les résultats jusqu'ici.")

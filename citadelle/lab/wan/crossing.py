@@ -7,9 +7,8 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import namespace
-from citadelle.model.topology import Topology
+from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.networks import ATTACHED
 
 # The networks between nodes. `front` is left out, because clients belong to no site of the cluster.
 NETWORKS = ("dcs", "pg", "pool")

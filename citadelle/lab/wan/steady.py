@@ -21,12 +21,12 @@ from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import postgres
 from citadelle.clients.etcd import as_root
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.load import live
+from citadelle.lab.load import report
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.result import Result
 from citadelle.lab.load.run import running
-from citadelle.lab.wan import lab
+from citadelle.lab.wan import command
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 
@@ -101,20 +101,20 @@ def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
     Raises:
         CitadelleError: the link is already impaired, or the cluster accepts no writes.
     """
-    if lab.observe(cluster).impairment:
+    if command.observe(cluster).impairment:
         raise CitadelleError("Un lien est déjà ralenti ou coupé : « invoke wan --off » d'abord.")
     before = raft_terms(cluster)
     plan = LoadPlan(threads=THREADS, rate=WRITES_PER_SECOND, duration_seconds=seconds)
     with terminated_as_interrupted():
         try:
-            impairment = lab.slow(cluster, link)
+            impairment = command.slow(cluster, link)
             console.print(impairment.title(cluster.topology))
             with running(cluster, plan) as load:
                 samples = tuple(_sample(cluster, load))
-            line = tuple(lab.observe(cluster).problems())
+            line = tuple(command.observe(cluster).problems())
         finally:
             with uninterrupted():
-                lab.off(cluster)
+                command.off(cluster)
     after = raft_terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
     remotes = tuple(node for node in cluster.pg if cluster.topology.is_remote(node))
@@ -126,7 +126,7 @@ def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
 def _sample(cluster: Cluster, load: Load) -> Iterable[Sample]:
     patroni, start = Patroni(cluster), time.monotonic()
     while not load.wait(PERIOD_SECONDS):
-        console.print(live.progress_line(load.snapshot()))
+        console.print(report.progress_line(load.snapshot()))
         leader = patroni.leader()
         timeline = next((m.timeline for m in patroni.members() if m.name == leader), None)
         lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}

@@ -19,8 +19,7 @@ from citadelle.clients import engine
 from citadelle.clients.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import Topology
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS, Topology
 
 # The scenario takes two minutes; this limit stops a capture that was abandoned.
 MAX_SECONDS = 900

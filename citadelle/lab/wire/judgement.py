@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from citadelle.clients.postgres import CANCEL_REQUEST, SSL_ACCEPTED, SSL_REQUEST
-from citadelle.lab.wire import hello
+from citadelle.lab.wire import records
 from citadelle.lab.wire.canaries import Canaries, Scanner
 from citadelle.lab.wire.records import RecordParser
 from citadelle.lab.wire.streams import Stream
@@ -91,7 +91,7 @@ def inspectors(
     canaries: Canaries, postgres: bool, late: bool
 ) -> tuple[DirectionInspector, DirectionInspector]:
     """Return the inspectors of the two directions of a new stream, the client's first."""
-    sides = ((hello.CLIENT_HELLO, SSL_REQUEST), (hello.SERVER_HELLO, SSL_ACCEPTED))
+    sides = ((records.CLIENT_HELLO, SSL_REQUEST), (records.SERVER_HELLO, SSL_ACCEPTED))
     up, down = (
         DirectionInspector(
             RecordParser(first, preamble if postgres else b"", late), Scanner(canaries)
@@ -161,8 +161,8 @@ def judge(
         _kind(stream, place.flow),
         stream.opened_before,
         _talked(stream),
-        version=hello.version_name(answer.version) if answer else "",
-        suite=hello.suite_name(answer.suite) if answer else "",
+        version=records.version_name(answer.version) if answer else "",
+        suite=records.suite_name(answer.suite) if answer else "",
         sni=canaries.masked(offer.sni) if offer else "",
         alerts=tuple(up.parser.alerts + down.parser.alerts),
         bytes_up=stream.up.total,
@@ -253,12 +253,12 @@ def _encryption_problems(
         yield from _negotiation_problems(down.server)
 
 
-def _negotiation_problems(answer: hello.ServerHello) -> Iterator[Problem]:
+def _negotiation_problems(answer: records.ServerHello) -> Iterator[Problem]:
     """Yield a problem if the negotiated version or cipher suite is not allowed."""
-    if answer.version != hello.TLS_1_3:
-        yield Problem(Fault.OLD, f"{hello.version_name(answer.version)} négocié")
-    elif answer.suite not in hello.SUITES_1_3:
-        yield Problem(Fault.SUITE, f"suite inattendue : {hello.suite_name(answer.suite)}")
+    if answer.version != records.TLS_1_3:
+        yield Problem(Fault.OLD, f"{records.version_name(answer.version)} négocié")
+    elif answer.suite not in records.SUITES_1_3:
+        yield Problem(Fault.SUITE, f"suite inattendue : {records.suite_name(answer.suite)}")
 
 
 def _opening(parser: RecordParser, first: bytes) -> str:

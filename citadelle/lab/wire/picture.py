@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from citadelle.lab.wire.judgement import StreamVerdict
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 
 WIDTH = 760
 BOX_WIDTH = 190

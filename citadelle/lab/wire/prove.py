@@ -12,14 +12,14 @@ from citadelle.audit.reads import fresh
 from citadelle.base import pages
 from citadelle.base.progress import Steps, console
 from citadelle.lab import sandbox
-from citadelle.lab.wire import alert_receivers, collector, report, witness
+from citadelle.lab.wire import alert_receivers, report, scenario
 from citadelle.lab.wire.canaries import SHORTEST
 from citadelle.lab.wire.capture import capturing
 from citadelle.lab.wire.scenario import TABLE, Scenario
 from citadelle.lab.wire.verdict import Result, analyse
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, Settings
-from citadelle.model.topology.networks import split_subnet
+from citadelle.model.topology import split_subnet
 
 PURPOSE = "wire"
 
@@ -62,19 +62,22 @@ def run(cluster: Cluster, reports: Path) -> Result:
     try:
         with (
             capturing(cluster, directory, canary.encode()) as captures,
-            collector.log_collector(cluster),
+            alert_receivers.log_collector(cluster),
             alert_receivers.alert_servers(cluster),
         ):
             with steps.step("Cluster monté depuis rien"):
                 bootstrap.up(cluster)
             traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
-                collector.wait_for_log(cluster, canary)
+                alert_receivers.wait_for_log(cluster, canary)
             with steps.step("Témoin en clair sur chaque réseau"):
-                witness.send_witness(cluster, canary.encode())
+                scenario.send_witness(cluster, canary.encode())
         with steps.step("Analyse de chaque flux"):
             result = analyse(
-                cluster.topology, captures, traffic.canaries, witness.witness_port(cluster.topology)
+                cluster.topology,
+                captures,
+                traffic.canaries,
+                scenario.witness_port(cluster.topology),
             )
         reports.mkdir(parents=True, exist_ok=True)
         report.write(result, steps.durations, reports, versions.all_reported(fresh(cluster)))

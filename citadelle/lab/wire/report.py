@@ -16,8 +16,7 @@ from citadelle.base.pages import Head
 from citadelle.lab.report import writer
 from citadelle.lab.wire import picture
 from citadelle.lab.wire.judgement import Kind, StreamVerdict
-from citadelle.lab.wire.summary import FlowSummary
-from citadelle.lab.wire.verdict import Result
+from citadelle.lab.wire.verdict import FlowSummary, Result
 
 STEM = "wire"
 # TLS alerts are expected, as the scenario tries wrong passwords. These kinds are listed too.

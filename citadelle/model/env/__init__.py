@@ -13,7 +13,7 @@ from pathlib import Path
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.model.env import env_file, env_lines, migration
+from citadelle.model.env import env_file, migration
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology import inventory
 
@@ -109,7 +109,7 @@ def change(home: Home, values: Mapping[str, str]) -> None:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
     """
     found, before = env_file.read(home.env_file).values, home.env_file.stat()
-    text = env_lines.replace_values(env_file.text(home.env_file), values)
+    text = env_file.replace_values(env_file.text(home.env_file), values)
     if absent := {name: value for name, value in values.items() if name not in found}:
         text += "\n" + fill_example(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
     env_file.parse(env_file.with_defaults({**found, **values}))
@@ -156,7 +156,7 @@ def fill_example(example: str, overrides: Mapping[str, str]) -> str:
     for line in example.splitlines(keepends=True):
         name, equals, _ = line.partition("=")
         if equals and name in overrides:
-            lines.append(env_lines.format_line(name, overrides[name]) + "\n")
+            lines.append(env_file.format_line(name, overrides[name]) + "\n")
         elif equals and name in FIELDS and FIELDS[name].metadata["kind"] == "secret":
             lines.append(f"{name}={generate_secret()}\n")
         else:

@@ -6,17 +6,21 @@ Unknown keys are refused. Every problem is reported, each on one line in French.
 from __future__ import annotations
 
 import difflib
+import io
 import re
 import secrets
 import stat
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
+
+from dotenv.parser import Binding, parse_stream
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT, Home
-from citadelle.model.env import env_lines, migration
-from citadelle.model.parsing import spelling
+from citadelle.model.env import migration
+from citadelle.model.parsing import passwords, spelling
 from citadelle.model.settings import FIELDS, KINDS, Settings
 from citadelle.model.settings.rules import RULES
 from citadelle.model.topology.credentials import CREDENTIALS, IRREPLACEABLE
@@ -27,6 +31,11 @@ EXAMPLE = ROOT / ".env.example"
 SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
 # CLUSTER_NAME has no default, because `up` would then start a second, empty cluster.
 NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
+
+# Any other text before « = » may be a secret that wrapped onto its own line: it is never shown.
+NAME = re.compile(r"[\w-]+")
+START = re.compile(r"\A\s*(?:export\s+)?")
+SWALLOWED = re.compile(rf"\n\s*(export +)?({'|'.join(FIELDS)}) *=")
 
 
 def load(env_file: Path) -> Settings:
@@ -49,7 +58,7 @@ def load(env_file: Path) -> Settings:
 
 def defaults() -> dict[str, str]:
     """Return the values of ``.env.example``; a secret's is empty."""
-    return env_lines.parse_lines(EXAMPLE.read_text(encoding="utf-8")).values
+    return parse_lines(EXAMPLE.read_text(encoding="utf-8")).values
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
@@ -92,10 +101,10 @@ def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
     return [name for name in FIELDS if name not in values], migration.retired(values)
 
 
-def read(env_file: Path) -> env_lines.Lines:
+def read(env_file: Path) -> Lines:
     """Return the file's variables, unvalidated; raise CitadelleError for malformed lines."""
     content, guessed = _open(env_file)
-    found = env_lines.parse_lines(content, guessed=guessed)
+    found = parse_lines(content, guessed=guessed)
     _refuse(found.problems)
     return found
 
@@ -166,3 +175,89 @@ def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[st
         close = difflib.get_close_matches(name.upper(), FIELDS, n=1)
         hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
         yield f"clé inconnue {name}{hint}{_where([name], lines)}"
+
+
+@dataclass
+class Lines:
+    """A parsed text: each variable's value and line number, and the errors in its lines."""
+
+    values: dict[str, str] = field(default_factory=dict)
+    numbers: dict[str, int] = field(default_factory=dict)
+    problems: list[str] = field(default_factory=list)
+
+
+def parse_lines(text: str, *, guessed: bool = False) -> Lines:
+    """Parse the lines of a text; ``guessed`` means that its encoding is uncertain."""
+    found = Lines()
+    for name, binding in _bindings(text):
+        raw, value = binding.original.string, binding.value
+        # python-dotenv gives the number of the first blank line above the variable.
+        line = binding.original.line + raw.removesuffix(raw.lstrip()).count("\n")
+        if not name and not binding.error:
+            continue
+        if value is None or not NAME.fullmatch(name):
+            found.problems.append(f"ligne {line} illisible ({_expected(raw)})")
+        elif name in found.values:
+            found.problems.append(f"ligne {line} : {name} est défini deux fois")
+        elif ambiguity := _ambiguity(name, value, raw, guessed=guessed):
+            found.problems.append(f"ligne {line} : {name} : {ambiguity}")
+        else:
+            found.values[name], found.numbers[name] = value, line
+    return found
+
+
+def _bindings(text: str) -> Iterator[tuple[str, Binding]]:
+    for binding in parse_stream(io.StringIO(text)):
+        yield (binding.key or "").strip(spelling.INVISIBLE), binding
+
+
+def _expected(raw: str) -> str:
+    name, _, value = (part.strip() for part in raw.partition("="))
+    if name in FIELDS and value.startswith(("'", '"')):
+        return f"{name} : guillemet non fermé, ou présent aussi dans la valeur (docs/parametres.md)"
+    return "attendu : NOM=valeur"
+
+
+def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
+    """Return why the parsed value may differ from what the operator meant, or an empty text."""
+    if SWALLOWED.search(value):
+        return "guillemet non fermé"
+    if guessed and not value.isascii() and name in FIELDS and FIELDS[name].metadata["verbatim"]:
+        return "accent dans un fichier qui n'est pas en UTF-8 : réenregistrez-le en UTF-8"
+    bare, typed = value.strip(), raw.partition("=")[2].strip()
+    usual = len(bare) >= passwords.MIN_LENGTH and passwords.PLAIN.fullmatch(bare)
+    if KINDS.get(name) != "secret" or usual or typed == value:
+        return ""
+    if not typed.startswith(("'", '"')):
+        return (
+            "« # » après une espace : commentaire ou suite du secret ? Mettez le secret entre '…'"
+        )
+    if re.fullmatch(rf"(['\"]){re.escape(value)}\1(\s+#.*)?", typed):
+        return ""
+    return "entre guillemets, « \\ » ou un guillemet changerait ce secret : écrivez-le sans eux"
+
+
+def format_line(name: str, value: str) -> str:
+    """Format a NAME=value line that is read back as this value, quoted only if necessary.
+
+    Raises:
+        CitadelleError: when no quoting preserves the value.
+    """
+    for quote in ("", "'", '"'):
+        text = f"{name}={quote}{value}{quote}"
+        if parse_lines(text).values == {name: value}:
+            return text
+    raise CitadelleError(
+        f".env : {name} : cette valeur ne peut pas s'y écrire (docs/parametres.md)."
+    )
+
+
+def replace_values(text: str, values: Mapping[str, str]) -> str:
+    """Return the text with new values for the named variables that it already has."""
+    parts = []
+    for name, binding in _bindings(text):
+        raw = binding.original.string
+        if name in values:
+            raw = f"{''.join(START.findall(raw))}{format_line(name, values[name])}\n"
+        parts.append(raw)
+    return "".join(parts)

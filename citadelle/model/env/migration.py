@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from citadelle.base.workspace import Home
 from citadelle.model.settings.rules import BESIDE_MB, SESSION_MB
-from citadelle.model.topology.endpoints import PUBLISHED
+from citadelle.model.topology import PUBLISHED
 
 # Format 1 had two load balancers and two poolers, each with its own variables.
 NUMBERS = (1, 2)

@@ -13,8 +13,7 @@ from ipaddress import IPv4Address, IPv4Network
 from citadelle.model.network import directory
 from citadelle.model.parsing.network_variables import is_address
 from citadelle.model.settings import Settings
-from citadelle.model.topology import Topology
-from citadelle.model.topology.networks import split_subnet
+from citadelle.model.topology import Topology, split_subnet
 from citadelle.model.topology.roles import Container, Role
 
 # docker/pod/resolve runs under this uid.

@@ -11,9 +11,8 @@ from dataclasses import dataclass, replace
 
 from citadelle.model.network import dns_names, vip
 from citadelle.model.network.flows import DNS_PORT, FLOWS, LOOKUPS, Flow
-from citadelle.model.topology import Topology
-from citadelle.model.topology.endpoints import PUBLISHED, container_port_variable
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology import PUBLISHED, Topology, container_port_variable
+from citadelle.model.topology.inventory import Machine
 
 # This maps a container's port variable to its service, whose published port may differ.
 SERVICES = {container_port_variable(service): service for service in PUBLISHED}

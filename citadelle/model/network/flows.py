@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 
 from citadelle.model.parsing.network_variables import is_address
-from citadelle.model.topology import Topology
+from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.networks import ATTACHED
 
 # These ports speak PostgreSQL's protocol, in which an 8-byte SSLRequest asks for TLS.
 POSTGRES_PORTS = (

@@ -13,9 +13,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.model.network.flows import FLOWS, external_servers
-from citadelle.model.topology import Topology
+from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import KINDS, kind_of
-from citadelle.model.topology.networks import ATTACHED
 
 
 @dataclass(frozen=True)

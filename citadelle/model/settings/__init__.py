@@ -13,9 +13,8 @@ from ipaddress import IPv4Interface, IPv4Network
 
 from citadelle.model.catalog import SESSION_STATES, Catalog, Database
 from citadelle.model.parsing import network_variables, variables
-from citadelle.model.parsing.quantities import DAYS, MB, MINUTES, SECONDS
 from citadelle.model.parsing.schedule import ScheduledJob
-from citadelle.model.parsing.variables import Secret
+from citadelle.model.parsing.variables import DAYS, MB, MINUTES, SECONDS, Secret
 
 # A pooler has this many connections for password lookups; each is a round trip to the primary.
 LOOKUPS = 2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from citadelle.model.parsing import pg_values
+from citadelle.model.parsing import pg_settings
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
 from citadelle.model.settings import Settings
 
@@ -49,7 +49,7 @@ def count(s: Settings, name: str, default: int = 0) -> int:
 
 def size(s: Settings, name: str, unit: int, default: int = 0) -> int:
     """Return a setting in bytes; ``unit`` is that of a bare number."""
-    found = pg_values.parse_size(dict(s.pg_settings).get(name, ""), unit)
+    found = pg_settings.parse_size(dict(s.pg_settings).get(name, ""), unit)
     return default if found < 0 else found
 
 
@@ -96,7 +96,7 @@ def memory_warnings(s: Settings) -> Iterator[str]:
     These settings are upper bounds that small queries never reach, so they are not refused.
     """
     factor = dict(s.pg_settings).get("hash_mem_multiplier", "")
-    hashed = size(s, "work_mem", 1024) * (float(factor) if pg_values.is_number(factor) else 2)
+    hashed = size(s, "work_mem", 1024) * (float(factor) if pg_settings.is_number(factor) else 2)
     names = ("maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem")
     wanted = {"work_mem": hashed, **{name: size(s, name, 1024) for name in names}}
     wanted |= {name: size(s, name, 8192) for name in ("temp_buffers", "wal_buffers")}

@@ -8,10 +8,7 @@ from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.model.settings import Settings
-from citadelle.model.topology.endpoints import Endpoint, published_endpoints
-from citadelle.model.topology.inventory import Inventory, kind_of
-from citadelle.model.topology.machine import LocatedName, Machine
-from citadelle.model.topology.networks import ATTACHED, FIRST_HOST, split_subnet
+from citadelle.model.topology.inventory import Inventory, LocatedName, Machine, kind_of
 from citadelle.model.topology.roles import COPY, OPERATOR, Container, Role
 
 # This covers PostgreSQL's eight reserved connections (config/patroni/patroni.yml.j2) and a margin.
@@ -19,6 +16,33 @@ PG_RESERVED = 10
 # All load balancers share this name, because PgBouncer compares the whole `host=` with the
 # certificate: a list of two names would never match (seen with 1.24.1).
 LOAD_BALANCERS = "haproxy"
+
+NETWORKS = ("dcs", "pg", "pool", "front", "out")
+# By design, PgBouncer cannot reach etcd or a PostgreSQL pod, and etcd cannot reach PostgreSQL.
+ATTACHED = {
+    "etcd": ("dcs",),
+    "pg": ("dcs", "pg"),
+    "haproxy": ("pg", "pool", "front"),
+    "pgbouncer": ("pool", "front"),
+    "backup": ("pg",),
+    # It scrapes each kind on that kind's network, serves only its page, and sends alerts by `out`.
+    "watch": ("dcs", "pg", "front", "out"),
+    "tools": ("dcs", "pg", "front"),
+    # This is the relay to external servers, such as the source of an import.
+    "import": ("pg",),
+}
+# Last byte of the first node of each kind; .1 is the bridge's own address.
+FIRST_HOST = {"etcd": 11, "pg": 21, "haproxy": 31, "pgbouncer": 41, "tools": 51, "backup": 61}
+FIRST_HOST |= {"watch": 71, "import": 81}
+
+# Each service maps to the variable of its published ports and to the kind of node that offers it.
+PUBLISHED = {
+    "rw": ("haproxy_rw_published_ports", "haproxy"),
+    "ro": ("haproxy_ro_published_ports", "haproxy"),
+    "admin": ("haproxy_admin_published_ports", "haproxy"),
+    "pooled": ("pgbouncer_published_ports", "pgbouncer"),
+    "watch": ("watch_published_ports", "watch"),
+}
 
 
 def address_share(direct: int) -> int:
@@ -314,3 +338,56 @@ class Topology:
     def endpoint(self, service: str, node: str) -> Endpoint:
         """Return one published service: ``rw``, ``ro``, ``admin`` or ``pooled``."""
         return next(e for e in self.endpoints if (e.service, e.node) == (service, node))
+
+
+def split_subnet(subnet: IPv4Network) -> dict[str, IPv4Network]:
+    """Split SUBNET into one /24 per network; `pool` and the small `out` share one."""
+    dcs, pg, shared, front = subnet.subnets(new_prefix=24)
+    pool, out = shared.subnets()
+    return {"dcs": dcs, "pg": pg, "pool": pool, "front": front, "out": out}
+
+
+def container_port_variable(service: str) -> str:
+    """Return the variable of the container port behind a service's published ports."""
+    return PUBLISHED[service][0].replace("published_ports", "port").upper()
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """Where a client on the host reaches a published service."""
+
+    service: str
+    node: str
+    host: str
+    port: int
+
+    @property
+    def page(self) -> str:
+        """The URL of the live monitoring page."""
+        return f"https://{self.host}:{self.port}/user/"
+
+
+def published_endpoints(settings: Settings, inventory: Inventory) -> tuple[Endpoint, ...]:
+    """Return every endpoint: on one machine, the k-th node of a kind has the k-th published port.
+
+    On several machines, each has at most one node of a kind, which is published on the machine's
+    address and on its container port; the poolers of other machines use it too.
+    """
+    if len(inventory.machines) > 1:
+        return tuple(
+            Endpoint(service, node.name, inventory.machine(node.name).address, port)
+            for service, (_, kind) in PUBLISHED.items()
+            for port in [getattr(settings, container_port_variable(service).lower())]
+            for node in inventory.of(kind)
+        )
+    bind = settings.bind_address
+    # When all addresses are bound, local clients use loopback, which the certificates include.
+    host = "127.0.0.1" if bind == "0.0.0.0" else bind  # noqa: S104
+    found = []
+    for service, (variable, kind) in PUBLISHED.items():
+        free = {machine.name: iter(getattr(settings, variable)) for machine in inventory.machines}
+        found += [
+            Endpoint(service, node.name, host, next(free[node.machine]))
+            for node in inventory.of(kind)
+        ]
+    return tuple(found)

@@ -9,11 +9,10 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from citadelle.model.parsing import pg_values
+from citadelle.model.parsing import pg_settings
 from citadelle.model.settings import Settings, rules, tuning
 from citadelle.model.topology import Topology
-from citadelle.model.topology.inventory import kind_of
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine, kind_of
 
 GIB = 1024
 # This many MiB are left to each other node, and to each PostgreSQL's gateway, log and agent.
@@ -183,5 +182,5 @@ def variables(proposed: Settings, advice: Iterable[Advice]) -> dict[str, str]:
     changed = {one.name: one.proposed for one in advice if one.proposed != one.current}
     found = {name: value for name, value in changed.items() if name.isupper()}
     if found != changed:
-        found["PG_SETTINGS"] = pg_values.format_pairs(proposed.pg_settings)
+        found["PG_SETTINGS"] = pg_settings.format_pairs(proposed.pg_settings)
     return found

@@ -12,14 +12,14 @@ from datetime import UTC, datetime, timedelta
 import httpx
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import dcs, engine, postgres, ssh
+from citadelle.clients import engine, etcd, postgres, ssh
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import diagnosis, words
-from citadelle.recovery.dr import quorum, stopped_replica
+from citadelle.recovery.dr import catch_up, quorum
 from citadelle.recovery.dr.data_loss import LossBound, ReplicaProgress, compute_bound
 from citadelle.recovery.dr.quorum import MemberState
 
@@ -83,10 +83,10 @@ def assess(cluster: Cluster, node: str) -> Assessment:
     """
     members = [member.name for member in Etcd(cluster).members() if member.healthy]
     etcd_state, problem = (None, "") if members else _rehearse_quorum(cluster)
-    keys = dcs.Keys()
+    keys = etcd.Keys()
     # A member still reports itself healthy just after the quorum is lost.
     with suppress(CitadelleError):
-        keys = dcs.read_keys(cluster) if members else keys
+        keys = etcd.read_keys(cluster) if members else keys
     return Assessment(
         at=datetime.now(UTC),
         lost=probe_lost_site(cluster),
@@ -175,7 +175,7 @@ def read_candidate(cluster: Cluster, node: str) -> Candidate:
     if not (found := query_candidate(cluster, node)).problem:
         return found
     try:
-        return Candidate(node, "replica", *stopped_replica.read_data_files(cluster, node))
+        return Candidate(node, "replica", *catch_up.read_data_files(cluster, node))
     except CitadelleError as error:
         return replace(found, problem=" ".join(str(error).split()))
 

@@ -12,7 +12,7 @@ from citadelle.apply import bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 from citadelle.recovery.dr import assessment
 
 

@@ -31,15 +31,7 @@ from citadelle.model.topology import Topology
 from citadelle.observe import words
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
-from citadelle.recovery.dr import (
-    assessment,
-    catch_up,
-    closed_replica,
-    data_loss,
-    fence,
-    quorum,
-    takeover_plan,
-)
+from citadelle.recovery.dr import assessment, catch_up, data_loss, fence, quorum, takeover_plan
 from citadelle.recovery.dr.takeover_plan import PromotionPlan
 
 # The old primary's lease restarts with the new quorum. This covers a probe and promotion after it.
@@ -165,7 +157,7 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
             _catch_up(cluster, takeover)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.node} promu"):
         _require_still_lost(cluster, takeover)
-        closed_replica.force_promotion(cluster, takeover.node)
+        catch_up.force_promotion(cluster, takeover.node)
         _promote(cluster, takeover)
     bootstrap.suspend_strict(cluster)
     with _recorded_step(cluster.home, steps, takeover, "Écriture par les entrées du site distant"):
@@ -239,7 +231,7 @@ def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
     """Replay the archived WAL on the node, and reserve an unused timeline for it."""
     election.skip_timelines(cluster, takeover.timeline, UNSEEN_TIMELINES)
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
-        closed_replica.final_position(cluster, takeover.node)
+        catch_up.final_position(cluster, takeover.node)
     elif not catch_up.replay_archive(cluster, takeover.node):
         console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 

@@ -8,7 +8,7 @@ from citadelle.apply import bootstrap
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import dcs, etcd
+from citadelle.clients import etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.deploy import compose, containers
 from citadelle.machines import preflight
@@ -34,7 +34,7 @@ def reclaim_space(cluster: Cluster, confirmed: Callable[[list[str]], None], step
     client = etcd_member.root_client(cluster, members)
     _compact(client, steps)
     if _over_half_quota(client) and (keys := _foreign_keys(client)):
-        confirmed([dcs.decoded(key) for key in keys])
+        confirmed([etcd.decoded(key) for key in keys])
         with steps.step("Clés étrangères supprimées"):
             for start in range(0, len(keys), BATCH):
                 batch = [{"request_delete_range": {"key": k}} for k in keys[start : start + BATCH]]
@@ -78,7 +78,7 @@ def _foreign_keys(client: Etcd) -> list[str]:
     start = etcd.prefix(client.topology)
     keys = (row["key"] for row in client.call("/kv/range", {**EVERY_KEY}).get("kvs", []))
     ours = tuple(f"{start}{name}/" for name in KNOWN_KEYS)
-    return [key for key in keys if not f"{dcs.decoded(key)}/".startswith(ours)]
+    return [key for key in keys if not f"{etcd.decoded(key)}/".startswith(ours)]
 
 
 def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
@@ -88,7 +88,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     if silent := containers.observe(cluster)[1]:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
     try:
-        quarantined = [*diagnosis.quarantined(cluster.topology, dcs.read_keys(cluster))]
+        quarantined = [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]
     except CitadelleError:  # an unreadable etcd may be the reason for the reset
         quarantined = []
     if quarantined:

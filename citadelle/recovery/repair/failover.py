@@ -11,19 +11,19 @@ from citadelle.apply.nodes.election import Position
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import dcs, etcd_users
+from citadelle.clients import etcd, etcd_users
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
-from citadelle.recovery.dr import assessment, catch_up, closed_replica, data_loss, promote
+from citadelle.recovery.dr import assessment, catch_up, data_loss, promote
 
 
 @dataclass(frozen=True)
 class FailoverPlan:
     """The node that would be promoted, and the possible data loss."""
 
-    keys: dcs.Keys
+    keys: etcd.Keys
     node: str
     survivors: dict[str, Position]
     absent: list[str]
@@ -49,7 +49,7 @@ def prepare(cluster: Cluster) -> FailoverPlan:
         )
     if etcd_users.is_blank(cluster):
         raise CitadelleError(f"{diagnosis.ETCD_LOST}.")
-    keys = dcs.read_keys(cluster)
+    keys = etcd.read_keys(cluster)
     if leader := keys.texts.get("leader"):
         raise CitadelleError(
             f"{leader} tient le verrou : « invoke switchover » change de primaire sans perte. "
@@ -63,13 +63,13 @@ def prepare(cluster: Cluster) -> FailoverPlan:
         node
         for node in cluster.pg
         if not assessment.query_candidate(cluster, node).problem
-        or closed_replica.refuses_connections(cluster, node)
+        or catch_up.refuses_connections(cluster, node)
     ]
     # An uninitialized node has no data to keep, and will copy the new primary.
     empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
     absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
-    found = {node: closed_replica.final_position(cluster, node) for node in running}
+    found = {node: catch_up.final_position(cluster, node) for node in running}
     node = election.most_advanced(
         cluster.topology, election.without_stray_timelines(cluster, found)
     )
@@ -120,7 +120,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
-        closed_replica.force_promotion(cluster, plan.node)
+        catch_up.force_promotion(cluster, plan.node)
         readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         bootstrap.suspend_strict(cluster)

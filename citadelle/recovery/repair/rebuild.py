@@ -10,7 +10,7 @@ from citadelle.apply import bootstrap, readiness
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import dcs, engine, pgbackrest, postgres
+from citadelle.clients import engine, etcd, pgbackrest, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import data_volumes
@@ -102,7 +102,7 @@ def _rebuild_replica(
     _require_source(cluster, node)
     restore_state.refuse(cluster)
     # If a copy is already in progress, wait for it instead of starting again.
-    if not _is_copying(dcs.read_keys(cluster), node):
+    if not _is_copying(etcd.read_keys(cluster), node):
         confirmed()
         with steps.step("Lecture des données du primaire, sommes de contrôle comprises") as report:
             _verify_source(cluster, report)
@@ -150,7 +150,7 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
         ) from None
 
 
-def _is_copying(keys: dcs.Keys, node: str) -> bool:
+def _is_copying(keys: etcd.Keys, node: str) -> bool:
     """Tell whether the node is being copied, and is not merely waiting after a failed attempt."""
     blocked = keys.json(f"health/{node}").get("repair_blocked")
     return keys.json(f"members/{node}").get("state") == "creating replica" and not blocked
@@ -158,7 +158,7 @@ def _is_copying(keys: dcs.Keys, node: str) -> bool:
 
 def _wipe(cluster: Cluster, node: str) -> None:
     def listed() -> str | None:
-        return "encore synchrone" if node in dcs.read_keys(cluster).complete else None
+        return "encore synchrone" if node in etcd.read_keys(cluster).complete else None
 
     topology = cluster.topology
     try:
@@ -167,7 +167,7 @@ def _wipe(cluster: Cluster, node: str) -> None:
         wait_until(listed, node, STOP_SECONDS, "Rien n'a été effacé ; voir « invoke status ».")
         _require_source(cluster, node)
         data_volumes.run_on_node(cluster, node, WIPE)
-        dcs.delete_keys(cluster, dcs.QUARANTINE + node, f"copies/{node}", f"health/{node}")
+        etcd.delete_keys(cluster, etcd.QUARANTINE + node, f"copies/{node}", f"health/{node}")
     finally:
         for name in topology.services(node):
             engine.containers.start(topology.container(name))
@@ -177,7 +177,7 @@ def _require_source(cluster: Cluster, node: str) -> None:
     """Raise CitadelleError unless another node is the primary and can be copied now."""
     patroni = Patroni(cluster)
     leader, (_, paused) = patroni.require_leader(), patroni.view()
-    keys = dcs.read_keys(cluster)
+    keys = etcd.read_keys(cluster)
     busy = ", ".join(other for other in cluster.pg if other != node and _is_copying(keys, other))
     reasons = {
         f"{node} est le primaire : « invoke switchover » d'abord": node == leader,

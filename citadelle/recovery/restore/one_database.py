@@ -8,27 +8,34 @@ connections. The copy is removed last, because its volume records the progress.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from dataclasses import replace
+import re
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from typing import Any
+from zoneinfo import ZoneInfo
 
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, wait_advancing
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import comparison, declared, extensions
-from citadelle.databases.dump import transfer
+from citadelle.databases import comparison, declared, extensions, state
+from citadelle.databases.dump import loading
 from citadelle.databases.source import Source
 from citadelle.databases.state import DATABASE
+from citadelle.deploy import render
+from citadelle.model.catalog import Database, Profile
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.quoting import literal
+from citadelle.model.parsing.quoting import LISTS, identifier, literal, parse_list, suffixed
+from citadelle.model.parsing.variables import READER_SUFFIX
+from citadelle.model.topology import Topology
 from citadelle.recovery.restore import side_copy
-from citadelle.recovery.restore import swap as swap_
 from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request
-from citadelle.recovery.restore.swap import Swap
 from citadelle.recovery.restore.target import Plan
 
 # No hba rule names the staging database, and it only ever holds data that the repository has.
@@ -46,6 +53,39 @@ SELECT setval('cron.jobid_seq', max(jobid)) FROM cron.job;
 # Takes the displayed target time and the logical slots that will be left behind; it may raise.
 Confirm = Callable[[str, list[str]], None]
 
+KEPT_SUFFIX = re.compile(r"_avant_\d{8}_\d{6}$")
+# pg_dump omits these properties because they belong to the cluster rather than to the database:
+# privileges, settings, slots. A null role means every role.
+PROPERTIES = """
+SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
+  'comment', shobj_description(d.oid, 'pg_database'),
+  'grants', ARRAY(SELECT jsonb_build_array(rolname, privilege_type, is_grantable)
+    FROM aclexplode(datacl) LEFT JOIN pg_roles r ON r.oid = grantee),
+  'settings', ARRAY(SELECT jsonb_build_array(rolname, unnest(setconfig)) FROM pg_db_role_setting
+    LEFT JOIN pg_roles r ON r.oid = setrole WHERE setdatabase = d.oid),
+  'slots', ARRAY(SELECT slot_name FROM pg_replication_slots WHERE datoid = d.oid AND NOT temporary),
+  'prepared', (SELECT count(*) FROM pg_prepared_xacts WHERE database = datname),
+  'follows', EXISTS (SELECT FROM pg_subscription WHERE subdbid = d.oid AND subenabled))
+FROM pg_database d WHERE datname = {};
+"""
+Properties = dict[str, Any]
+SESSION_NAME = "citadelle swap"
+# RENAME blocks new sessions, then waits five seconds for the others to end. The database thus never
+# has to be closed first, and an interrupted command leaves nothing to reopen.
+TERMINATE_BLOCKERS = f"""
+SELECT count(pg_terminate_backend(a.pid)) FROM pg_stat_activity a
+JOIN pg_locks l ON (l.classid, l.objid) = ('pg_database'::regclass, a.datid)
+JOIN pg_stat_activity renamer ON renamer.pid = l.pid AND renamer.application_name = '{SESSION_NAME}'
+WHERE l.mode = 'AccessExclusiveLock' AND l.granted AND renamer.usename = current_user;
+"""  # noqa: S608  # built from constants
+TRIES, POLL_SECONDS = 3, 0.2
+# A standby whose replay does not advance for this long is considered stuck.
+STALLED_SECONDS = 60
+NAMES = "SELECT jsonb_object_agg(datname, oid::int8) FROM pg_database;"
+TERMINATE_SESSIONS = (
+    "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
+)
+
 
 def swap_of(cluster: Cluster, name: str) -> Swap:
     """Return the `Swap` of a declared database, on the current primary."""
@@ -62,7 +102,7 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
     copy = replace(side_copy.copy_of(cluster), exported=bool(request.export))
     swap = swap_of(cluster, request.base)
     oid = int(_read(copy, STAGING_OID) or 0) if copy.request() == request.identity else 0
-    if oid != swap_.read_properties(swap.ask, request.base).get("oid"):
+    if oid != read_properties(swap.ask, request.base).get("oid"):
         _require_restorable(swap)
         slots = swap.current().get("slots", [])
 
@@ -73,12 +113,10 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
         side_copy.restore(cluster, request, steps, agreed)
         side_copy.require_database(cluster, request, request.base)
         # Hours may have passed, and the primary may have changed.
-        if oid != swap_.read_properties(swap_of(cluster, request.base).ask, STAGING).get("oid"):
+        if oid != read_properties(swap_of(cluster, request.base).ask, STAGING).get("oid"):
             oid = _load_staging(copy, request.base, steps)
         with steps.step("Sessions coupées, noms échangés"):
-            swap_of(cluster, request.base).run(
-                STAGING, swap_.read_properties(copy.sql, request.base)
-            )
+            swap_of(cluster, request.base).run(STAGING, read_properties(copy.sql, request.base))
     else:
         then = repository.format_time(
             datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
@@ -115,13 +153,13 @@ def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
         copy.sql("DROP EXTENSION pg_cron;", name)
     source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
     with steps.step("Base recopiée dans le cluster, et vérifiée") as report:
-        done = transfer.copy(
+        done = loading.copy(
             cluster, source, replace(s.catalog.database(name), name=STAGING), report
         )
     counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
     console.print(plain(" ".join((counts, *done.notes))))
     console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
-    oid = int(swap_.read_properties(swap_of(cluster, name).ask, STAGING)["oid"])
+    oid = int(read_properties(swap_of(cluster, name).ask, STAGING)["oid"])
     _write(copy, STAGING_OID, str(oid))
     return oid
 
@@ -143,15 +181,15 @@ def revert(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None
     Raises:
         CitadelleError: if ``kept`` is not a kept state of a declared database.
     """
-    name = next((name for name in cluster.settings.databases if swap_.is_kept(kept, name)), "")
+    name = next((name for name in cluster.settings.databases if is_kept(kept, name)), "")
     if not name:
         raise CitadelleError(
             f"« {kept} » n'est pas l'état gardé d'une base : voir « invoke doctor »."
         )
     swap = swap_of(cluster, name)
-    if not (then := swap_.read_properties(swap.ask, kept)):
+    if not (then := read_properties(swap.ask, kept)):
         # An earlier run of this command may have been interrupted after its swap.
-        if current := swap_.read_properties(swap.ask, name):
+        if current := read_properties(swap.ask, name):
             swap.reconcile(current["oid"])
         left = ", ".join(swap.kept()) or "aucun"
         raise CitadelleError(f"« {kept} » n'existe pas, ou sert déjà. États gardés : {left}.")
@@ -174,3 +212,151 @@ def _read(copy: Copy, file: str) -> str:
 
 def _write(copy: Copy, file: str, text: str) -> None:
     engine.execute(copy.name, "sh", "-euc", WRITE, "sh", file, stdin=text.encode())
+
+
+def read_properties(ask: Callable[[str], str], name: str) -> Properties:
+    """Return a database's cluster-level properties, or an empty dict if it does not exist."""
+    return dict(json.loads(ask(PROPERTIES.format(literal(name))).strip() or "{}"))
+
+
+def is_kept(name: str, of: str) -> bool:
+    """Tell whether ``name`` is a kept former state of the database ``of``."""
+    return bool((end := KEPT_SUFFIX.search(name)) and name == suffixed(of, end[0]))
+
+
+@dataclass(frozen=True)
+class Swap:
+    """The replacement of one declared database by another; ``leader`` is the primary."""
+
+    topology: Topology
+    leader: str
+    database: Database
+
+    def ask(self, sql: str, database: str = "postgres") -> str:
+        """Run SQL on the primary, as the superuser."""
+        seconds = CHECKPOINT_SECONDS
+        return run_sql(self.topology, self.leader, sql, database=database, seconds=seconds)
+
+    def current(self) -> Properties:
+        """Return the live database's properties; raise CitadelleError if it cannot be renamed."""
+        found, name = read_properties(self.ask, self.database.name), self.database.name
+        if found.get("prepared"):
+            raise CitadelleError(
+                f"« {name} » a des transactions préparées (pg_prepared_xacts) : terminez-les, par "
+                "COMMIT PREPARED ou ROLLBACK PREPARED, puis relancez."
+            )
+        if found.get("follows"):
+            raise CitadelleError(
+                f"« {name} » suit un autre serveur : terminez d'abord « invoke db.import »."
+            )
+        return found
+
+    def kept(self) -> dict[str, int]:
+        """Return the OID of each kept former state by name, oldest first."""
+        found = json.loads(self.ask(NAMES))
+        return {name: found[name] for name in sorted(found) if is_kept(name, self.database.name)}
+
+    def run(self, other: str, then: Properties) -> None:
+        """Rename ``other`` to the live name, with the current privileges or else those of ``then``.
+
+        Raises:
+            CitadelleError: with PostgreSQL's reason; the database then serves as before.
+        """
+        current, name = self.current(), self.database.name
+        # A half-dropped database may already have lost its privileges.
+        accesses = current if current and current["limit"] >= -1 else then
+        found = declared.observe(self.topology, self.leader)
+        self._prepare(other, accesses, found)
+        sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
+        if current:
+            now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
+            kept = identifier(suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
+            sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
+            # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
+            sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is current else ""
+        sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
+        self._rename(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
+
+    def _prepare(self, other: str, accesses: Properties, found: state.State) -> None:
+        """Apply the current audited tables and role profiles before any client can connect."""
+        s, one = self.topology.settings, self.database
+        there = Database(other, one.owner, audited=one.audited)
+        sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
+        roles = {one.group_role(profile): profile for profile in state.profiles(s, one)}
+        if any(grant[0] == suffixed(one.owner, READER_SUFFIX) for grant in accesses["grants"]):
+            roles[suffixed(one.owner, READER_SUFFIX)] = Profile.READ
+        for role in roles.keys() & found.roles.keys():
+            sql += declared.profile_grants_sql(one.owner, role, roles[role])
+        self.ask(sql, other)
+
+    def _access_sql(self, wanted: Properties, found: state.State) -> Iterator[str]:
+        """Yield the SQL that sets these privileges and settings, for the roles that exist."""
+        name = identifier(self.database.name)
+        yield (
+            "SELECT format('REVOKE ALL ON DATABASE %I FROM %s CASCADE', datname, grantee::regrole) "  # noqa: S608  # literals
+            f"FROM pg_database, aclexplode(datacl) WHERE datname = {literal(self.database.name)} "
+            "AND grantee NOT IN (0, datdba) GROUP BY 1 \\gexec\n"
+            "SELECT format('ALTER ROLE %s IN DATABASE %I RESET ALL', CASE setrole WHEN 0 "
+            "THEN 'ALL' ELSE setrole::regrole::text END, datname) "
+            "FROM pg_db_role_setting JOIN pg_database d "
+            f"ON d.oid = setdatabase WHERE datname = {literal(self.database.name)} \\gexec\n"
+            f"ALTER DATABASE {name} CONNECTION LIMIT {max(wanted['limit'], -1)};\n"
+            f"COMMENT ON DATABASE {name} IS {literal(wanted['comment'] or '')};\n"
+        )
+        for role, right, grantable in wanted["grants"]:
+            if role in found.roles:
+                option = " WITH GRANT OPTION" if grantable else ""
+                yield f"GRANT {right} ON DATABASE {name} TO {identifier(role)}{option};\n"
+        # Include the roles that were declared after the database was dropped.
+        acting = [
+            (role, f"role={owner}")
+            for (_, role), spec in found.applied.items()
+            for base, owner in spec.get("acts_as", ())
+            if base == self.database.name
+        ]
+        for role, setting in (*wanted["settings"], *acting):
+            key, _, value = setting.partition("=")
+            if role is None or role in found.roles:
+                values = ", ".join(map(literal, parse_list(value) if key in LISTS else [value]))
+                grantee = identifier(role) if role else "ALL"
+                yield f"ALTER ROLE {grantee} IN DATABASE {name} SET {identifier(key)} = {values};\n"
+
+    def _rename(self, sql: str) -> None:
+        """Run the rename transaction while terminating the sessions that it waits for."""
+        with ThreadPoolExecutor(1) as pool:
+            for left in reversed(range(TRIES)):
+                renaming = pool.submit(self.ask, sql)
+                while not renaming.done():
+                    with suppress(CitadelleError):  # only the transaction's result matters
+                        self.ask(TERMINATE_BLOCKERS)
+                    wait([renaming], POLL_SECONDS)
+                if not (left and "other session" in str(renaming.exception())):
+                    renaming.result()
+                    return
+
+    def reconcile(self, oid: int) -> None:
+        """After the swap, apply databases.yml and end the standby sessions on kept databases."""
+        if read_properties(self.ask, self.database.name).get("oid") != oid:
+            raise CitadelleError(f"« {self.database.name} » n'a pas été remplacée : relancez.")
+        declared.reapply(self.topology, self.leader, self.database)
+        kept = self.kept().values()
+        for node in (node for node in self.topology.pg if kept and node != self.leader):
+            try:
+                run_sql(self.topology, node, NAMES)
+            except CitadelleError:
+                text = f"{node} ne répond pas : une session restée là lirait l'état d'avant."
+                console.print(f"[yellow]⚠[/] {plain(text)}")
+                continue
+            self._wait_replayed(node, oid)
+            run_sql(self.topology, node, "".join(map(TERMINATE_SESSIONS.format, kept)))
+
+    def _wait_replayed(self, node: str, oid: int) -> None:
+        """Wait until a standby has replayed the rename, which by itself ends no session there."""
+
+        def missing() -> str | None:
+            text = run_sql(self.topology, node, f"SELECT pg_last_wal_replay_lsn(); {NAMES}")
+            position, _, names = text.partition("\n")
+            return None if json.loads(names).get(self.database.name) == oid else f"à {position}"
+
+        advice = "Ses lecteurs voient encore l'état d'avant : « invoke status », puis relancez."
+        wait_advancing(missing, f"Échange rejoué par {node}", STALLED_SECONDS, advice)

@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.confined import labels, owned
 from citadelle.databases import collations
-from citadelle.deploy import images, toolbox
+from citadelle.deploy import compose, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from citadelle.model.topology.roles import COPY
@@ -163,7 +163,7 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
     path = "pooled" if s.pooling == "strict" else "rw"
     psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
-    into = toolbox.tools_command(cluster, *psql, terminal=False)
+    into = compose.tools_command(cluster, *psql, terminal=False)
     out = engine.exec_command(
         copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump, stdin=True
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -10,13 +10,15 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.confined import Confined, Mount, Tmpfs, Volume, labels
 from citadelle.databases import collations, state
+from citadelle.databases.collations import RunSql
+from citadelle.databases.extensions import update_sql
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import tuning
 from citadelle.model.topology.disk_layout import WAL
-from citadelle.model.topology.machine import LocatedName
+from citadelle.model.topology.inventory import LocatedName
 from citadelle.recovery.restore.copies import TMPFS_PATHS
 from citadelle.recovery.upgrade.relaunch import TRASH
 
@@ -67,6 +69,14 @@ TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {TRASH}; mv {NEXT} {PGDATA}; rm -rf 
 TRIGGER = "SELECT true FROM pg_event_trigger WHERE evtname = 'citadelle_audit';"
 # Removing its digest makes the `up` that ends or undoes the upgrade set the database up again.
 STALE = "UPDATE citadelle.declared SET spec = spec - 'sql' WHERE (kind, name) = ({}, {});"
+
+# Only a superuser's extensions are updated; an application updates those that it created.
+EXTENSIONS = """
+SELECT e.oid FROM pg_catalog.pg_extension e
+JOIN pg_catalog.pg_available_extensions a ON a.name = e.extname
+JOIN pg_catalog.pg_roles r ON r.oid = e.extowner
+WHERE r.rolsuper AND e.extversion <> a.default_version;
+"""
 
 
 def drop_triggers(ask: collations.RunSql) -> None:
@@ -151,3 +161,19 @@ class DataDirectory:
     @property
     def _name(self) -> LocatedName:
         return LocatedName(f"{self.volume}-pg_upgrade", engine.where(self.image))
+
+
+def reindex_and_analyze(ask: RunSql, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
+    """After an upgrade, rebuild text indexes, update extensions and refresh statistics.
+
+    Returns:
+        The failures in French: those of the indexes, then the others.
+    """
+    indexes: list[str] = []
+    others: list[str] = []
+    for name in collations.databases(ask):
+        indexes += collations.rebuild(ask, name, report, upgraded=True)
+        extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
+        # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
+        others += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
+    return indexes, others

@@ -17,7 +17,7 @@ from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import Copy
-from citadelle.recovery.upgrade import reindex, upgrade
+from citadelle.recovery.upgrade import pg_upgrade, upgrade
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
 
 UPGRADED, REINDEXED = "pg_upgrade", "Index de textes, extensions, statistiques"
@@ -67,7 +67,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
         upgraded.start(plan, fresh=False)
         upgraded.wait(Steps())
         with steps.step(REINDEXED) as report:
-            indexes, refused = reindex.reindex_and_analyze(
+            indexes, refused = pg_upgrade.reindex_and_analyze(
                 partial(upgraded.sql, seconds=collations.SECONDS), report
             )
             collations.raise_if_failed(indexes, f"invoke upgrade --to {version} --rehearse")

@@ -28,7 +28,7 @@ from citadelle.model.topology.disk_layout import wal
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import Change, Stage
-from citadelle.recovery.upgrade import reindex, relaunch
+from citadelle.recovery.upgrade import pg_upgrade, relaunch
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
 from citadelle.recovery.upgrade.relaunch import TRASH
 
@@ -241,7 +241,7 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
     bootstrap.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
     with steps.step("Index de textes, extensions, statistiques") as report:
-        indexes, problems = reindex.reindex_and_analyze(collations.on_primary(cluster), report)
+        indexes, problems = pg_upgrade.reindex_and_analyze(collations.on_primary(cluster), report)
     with steps.step("Réplicas copiés du primaire") as report:
         readiness.wait_replicas(cluster, report)
     steps.durations += bootstrap.up(cluster).durations

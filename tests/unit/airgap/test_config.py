@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.airgap import repositories, wanted
-from citadelle.airgap.repositories import RepositorySet
-from citadelle.airgap.target import ARCHITECTURES, RELEASES, Target
+from citadelle.airgap import repositories
+from citadelle.airgap.repositories import ARCHITECTURES, RELEASES, RepositorySet, Target
 
 TARGETS = [Target(el, arch, "17") for el in RELEASES for arch in ARCHITECTURES]
 DISTRIBUTIONS = ("rocky", "alma")
@@ -73,7 +72,7 @@ def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_each_target_gets_each_role(target: Target) -> None:
     """No role is emptied by its conditions."""
-    found = {one.role for one in wanted.load_packages(wanted.PACKAGES_FILE, target)}
+    found = {one.role for one in repositories.load_packages(repositories.PACKAGES_FILE, target)}
 
     assert set(ROLES) <= found
 
@@ -81,13 +80,13 @@ def test_each_target_gets_each_role(target: Target) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_only_diagnostics_are_optional(target: Target) -> None:
     """A cluster without one of its components is no cluster."""
-    found = wanted.load_packages(wanted.PACKAGES_FILE, target)
+    found = repositories.load_packages(repositories.PACKAGES_FILE, target)
 
     assert {one.role for one in found if one.optional} <= {"diagnostic"}
 
 
 @pytest.mark.parametrize(
-    "path", [repositories.REPOSITORIES_FILE, wanted.PACKAGES_FILE], ids=lambda path: path.name
+    "path", [repositories.REPOSITORIES_FILE, repositories.PACKAGES_FILE], ids=lambda path: path.name
 )
 def test_every_paragraph_is_explained(path: Path) -> None:
     """An operator who reads a paragraph finds in it what it is for."""

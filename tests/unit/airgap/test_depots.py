@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.airgap import repositories, wanted
-from citadelle.airgap.target import Target
+from citadelle.airgap import repositories
+from citadelle.airgap.repositories import Target
 from citadelle.base.errors import CitadelleError
 
 TARGET = Target("9", "x86_64", "17")
@@ -133,7 +133,7 @@ def test_wrong_package_is_told(tmp_path: Path, entries: object, reason: str) -> 
     path.write_text(yaml.safe_dump({"roles": {"test": entries}}))
 
     with pytest.raises(CitadelleError, match=reason):
-        wanted.load_packages(path, TARGET)
+        repositories.load_packages(path, TARGET)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.airgap import manifest
-from citadelle.deploy import bundled
+from citadelle.deploy import images
 from tests.unit import bundles
 from tests.unit.bundles import Bundle
 
@@ -136,7 +136,7 @@ def test_images_that_the_cluster_may_take(bundle: Bundle, target: Path, docker: 
     bundles.has_image(docker, mine, bundles.LAYERS)
     bundle.install(target, docker=docker)
 
-    noted = json.loads((target / bundled.VERIFIED_FILE.name).read_bytes())
+    noted = json.loads((target / images.VERIFIED_FILE.name).read_bytes())
     assert noted == {bundles.IMAGE["name"]: mine}
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.airgap import licences, sbom
+from citadelle.airgap import sbom
 from citadelle.airgap.sbom import Component
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy.packages import Package
@@ -150,12 +150,12 @@ def test_licence_of_a_wheel(fields: list[str], expected: list[str]) -> None:
     for name, _, value in (field.partition(": ") for field in fields):
         about[name] = value
 
-    assert licences.wheel_licence_names(about) == expected
+    assert sbom.wheel_licence_names(about) == expected
 
 
 def test_licences_of_a_debian_package() -> None:
     """Each short name once, in its order; the texts are not names."""
-    assert licences.debian_licence_names(COPYRIGHT) == ["GPL-2+", "MIT"]
+    assert sbom.debian_licence_names(COPYRIGHT) == ["GPL-2+", "MIT"]
 
 
 def test_licence_texts_of_a_wheel(tmp_path: Path) -> None:
@@ -163,7 +163,7 @@ def test_licence_texts_of_a_wheel(tmp_path: Path) -> None:
     texts = {"licenses/LICENSE": "un", "licenses/vendor/COPYING": "deux", "LICENSE.txt": "trois"}
     path = wheel(tmp_path, "py3", {**texts, "RECORD": "non"})
 
-    assert licences.wheel_licence_texts(path) == {
+    assert sbom.wheel_licence_texts(path) == {
         "some-thing/licenses/LICENSE": b"un",
         "some-thing/licenses/vendor/COPYING": b"deux",
         "some-thing/LICENSE.txt": b"trois",
@@ -175,4 +175,4 @@ def test_wheel_that_leads_outside_is_refused(tmp_path: Path) -> None:
     path = wheel(tmp_path, "py3", {"licenses/../../../LICENSE": "non"})
 
     with pytest.raises(CitadelleError, match="suspect"):
-        licences.wheel_licence_texts(path)
+        sbom.wheel_licence_texts(path)

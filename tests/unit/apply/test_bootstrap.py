@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import applied, bootstrap, external_state
+from citadelle.apply import applied, bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -25,8 +25,8 @@ def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(image_build, "build", lambda *_: None)
     monkeypatch.setattr(images, "name", lambda *_: "image")
     monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
-    monkeypatch.setattr(external_state, "with_old_etcd_ports", lambda *_: factory.CLUSTER)
-    monkeypatch.setattr(external_state, "update_peer_urls", lambda *_: found.append("etcd"))
+    monkeypatch.setattr(bootstrap, "with_old_etcd_ports", lambda *_: factory.CLUSTER)
+    monkeypatch.setattr(bootstrap, "update_peer_urls", lambda *_: found.append("etcd"))
     monkeypatch.setattr(compose, "write", lambda *_: found.append("mémoire"))
     monkeypatch.setattr(delivery, "pending", lambda *_: ["haproxy1", "pg1"])
     monkeypatch.setattr(validate, "proxies", lambda *_: found.append("HAProxy"))

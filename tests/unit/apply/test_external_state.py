@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.apply import external_state
+from citadelle.apply import bootstrap
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
@@ -38,19 +38,17 @@ def ran(tmp_path: Path, **values: str) -> Cluster:
 
 def test_never_ran(tmp_path: Path) -> None:
     """A cluster that never ran has nothing to move."""
-    assert external_state.with_old_etcd_ports(factory.cluster(Home(tmp_path))) is None
+    assert bootstrap.with_old_etcd_ports(factory.cluster(Home(tmp_path))) is None
 
 
 def test_same_port(tmp_path: Path) -> None:
     """The same peer port as last time: nothing to move."""
-    assert external_state.with_old_etcd_ports(ran(tmp_path)) is None
+    assert bootstrap.with_old_etcd_ports(ran(tmp_path)) is None
 
 
 def test_another_port(tmp_path: Path) -> None:
     """Another peer port: etcd is still to be found on both ports of last time."""
-    old = external_state.with_old_etcd_ports(
-        ran(tmp_path, ETCD_PEER_PORT="4", ETCD_CLIENT_PORT="5")
-    )
+    old = bootstrap.with_old_etcd_ports(ran(tmp_path, ETCD_PEER_PORT="4", ETCD_CLIENT_PORT="5"))
     assert old is not None
     assert (old.settings.etcd_peer_port, old.settings.etcd_client_port) == (4, 5)
 
@@ -59,4 +57,4 @@ def test_another_port(tmp_path: Path) -> None:
 def test_another_cluster(tmp_path: Path, name: str) -> None:
     """What another cluster left in this home says nothing of this one."""
     cluster = ran(tmp_path, ETCD_PEER_PORT="4", **{name: "autre"})
-    assert external_state.with_old_etcd_ports(cluster) is None
+    assert bootstrap.with_old_etcd_ports(cluster) is None

@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply.switchover.drain import DrainOptions
+from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import paused
-from citadelle.apply.switchover.transactions import DrainTimeout
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home

@@ -12,7 +12,7 @@ from citadelle.apply.update import AvailableUpdates
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import bundled, containers, freshness, image_build, images, packages
+from citadelle.deploy import containers, freshness, image_build, images, packages
 from citadelle.deploy.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
@@ -170,7 +170,7 @@ def test_only_unused_images_of_this_cluster_go(
     own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(
-        bundled, "earlier_bundle_images", lambda old: [f"bundle de {one}" for one in old]
+        images, "earlier_bundle_images", lambda old: [f"bundle de {one}" for one in old]
     )
     rows = [{"Id": name, "RepoTags": [name], "Created": 0} for name in own]
     monkeypatch.setattr(engine.api, "list_objects", lambda *_, **__: rows)
@@ -193,7 +193,7 @@ def test_image_of_the_keeper_stays(
     monkeypatch.setattr(engine.containers, "everything", lambda _: [keeper])
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: pods)
     monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
-    monkeypatch.setattr(bundled, "earlier_bundle_images", lambda _: [])
+    monkeypatch.setattr(images, "earlier_bundle_images", lambda _: [])
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
     monkeypatch.setattr(engine.cli, "docker", lambda *_: "")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.audit.controls import bounds
+from citadelle.audit.controls import parameters
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.unit import factory
@@ -30,17 +30,19 @@ def failing(
     """Return the controls that fail when one node runs otherwise."""
 
     def sql(_cluster: Cluster, asked: str, query: str) -> tuple[str, ...]:
-        if query == bounds.GOVERNOR:
+        if query == parameters.GOVERNOR:
             return (governor if asked == node else "1",)
         assert "archive_command" in query
         return (free,) if free and asked == node else ()
 
-    monkeypatch.setattr(bounds, "sql", sql)
-    monkeypatch.setattr(bounds, "inside", lambda _, asked, *__: limit if asked == node else LIMIT)
+    monkeypatch.setattr(parameters, "sql", sql)
     monkeypatch.setattr(
-        bounds, "parameters", lambda _, asked: BOUNDED | (changes if asked == node else {})
+        parameters, "inside", lambda _, asked, *__: limit if asked == node else LIMIT
     )
-    return {c.identifier for c in bounds.RESOURCE_CONTROLS if not c.check(factory.cluster()).ok}
+    monkeypatch.setattr(
+        parameters, "parameters", lambda _, asked: BOUNDED | (changes if asked == node else {})
+    )
+    return {c.identifier for c in parameters.RESOURCE_CONTROLS if not c.check(factory.cluster()).ok}
 
 
 def test_our_bounds_pass(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,8 +89,10 @@ def test_setting_without_a_bound_is_seen(
 
 def test_chosen_lack_of_a_bound_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is no fault, and the report says whose choice it is."""
-    monkeypatch.setattr(bounds, "parameters", lambda *_: BOUNDED | {bounds.IDLE_XACT: "0"})
-    found = bounds.RESOURCE_CONTROLS[2].check(factory.cluster(PG_SETTINGS=f"{bounds.IDLE_XACT}=0"))
+    monkeypatch.setattr(parameters, "parameters", lambda *_: BOUNDED | {parameters.IDLE_XACT: "0"})
+    found = parameters.RESOURCE_CONTROLS[2].check(
+        factory.cluster(PG_SETTINGS=f"{parameters.IDLE_XACT}=0")
+    )
 
     assert found.ok
     assert "Choix de PG_SETTINGS" in found.seen

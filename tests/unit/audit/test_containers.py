@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.audit.controls import confinement, containers, fleet
+from citadelle.audit.controls import confinement, containers
 from citadelle.audit.controls.confinement import Rule
 from citadelle.audit.controls.rights import Expected, expected_containers
 from citadelle.base.errors import CitadelleError
@@ -247,7 +247,7 @@ def test_network_modes_name_containers() -> None:
     holder, joined = sound(ROWS["pg1-net"]), sound(ROWS["pg1"])
     joined["HostConfig"]["NetworkMode"] = f"container:{holder['Id']}"
 
-    found = fleet.by_name(TOPOLOGY, [security.parse(holder), security.parse(joined)])
+    found = confinement.by_name(TOPOLOGY, [security.parse(holder), security.parse(joined)])
 
     assert found["pg1"].network_mode == "container:pg1-net"
 
@@ -286,7 +286,9 @@ def test_images_left_behind_are_reported(
 ) -> None:
     """A hole that Debian has closed stays open for a month at most."""
     day = freshness.today() - timedelta(days=days)
-    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))})
+    monkeypatch.setattr(
+        confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
+    )
     monkeypatch.setattr(freshness, "as_of", lambda *_: day)
 
     assert corrections() is right
@@ -294,7 +296,9 @@ def test_images_left_behind_are_reported(
 
 def test_images_of_unknown_age_are_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
     """One was removed while its container runs."""
-    monkeypatch.setattr(fleet, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))})
+    monkeypatch.setattr(
+        confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
+    )
     monkeypatch.setattr(freshness, "as_of", lambda *_: None)
     with pytest.raises(CitadelleError, match="inconnue"):
         corrections()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.audit.controls import inside
-from citadelle.audit.controls.inside import KernelRule
+from citadelle.audit.controls import confinement
+from citadelle.audit.controls.confinement import KernelRule
 from citadelle.audit.controls.rights import (
     CAPABILITIES,
     DATA,
@@ -20,11 +20,11 @@ from tests.unit import factory
 
 ROWS = {row.name: row for row in expected_containers(factory.topology())}
 KERNEL_RULES: tuple[KernelRule, ...] = (
-    inside.process_accounts,
-    inside.process_capabilities,
-    inside.no_new_privileges,
-    inside.seccomp,
-    inside.writable_mounts,
+    confinement.process_accounts,
+    confinement.process_capabilities,
+    confinement.no_new_privileges,
+    confinement.seccomp,
+    confinement.writable_mounts,
 )
 every_container = pytest.mark.parametrize("name", ROWS)
 ZERO = "0000000000000000"
@@ -61,7 +61,7 @@ def healthy(row: Expected) -> str:
 
 def heard(row: Expected, text: str) -> list[str]:
     """Return what all rules on the inside say."""
-    found = inside.parse_proc(text)
+    found = confinement.parse_proc(text)
     return [fault for rule in KERNEL_RULES for fault in rule(row, found)]
 
 

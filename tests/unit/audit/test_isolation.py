@@ -7,7 +7,7 @@ import pytest
 from citadelle.audit.controls import isolation
 from citadelle.audit.controls.rights import expected_containers
 from citadelle.clients.engine.networks import Network, parse
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 from tests.unit import factory
 
 TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")

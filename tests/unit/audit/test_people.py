@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.audit.controls import hba, people
+from citadelle.audit.controls import hba
 from citadelle.deploy import render
 from citadelle.model.network import directory
 from tests.unit import factory
@@ -28,9 +28,9 @@ def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
     rule = hba.HbaRule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
     settings = render.ldap_configuration(cluster.topology).replace("demand", demand)
     monkeypatch.setattr(hba, "rules", lambda *_: (rule,))
-    monkeypatch.setattr(people, "inside", lambda *_: settings)
+    monkeypatch.setattr(hba, "inside", lambda *_: settings)
 
-    found = people.LDAP_CONTROL.check(cluster)
+    found = hba.LDAP_CONTROL.check(cluster)
 
     assert found.ok is ok
     assert "très-secret" not in found.seen

@@ -19,7 +19,7 @@ from citadelle.audit.reads import fresh
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import client_tls
+from citadelle.model.network import listeners
 from citadelle.model.network.listeners import LISTENERS, ListenAddress
 from tests.laboratory import CONTAINERS, ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes.tls import named
@@ -251,8 +251,8 @@ def test_door_without_a_bound_is_seen(
 @pytest.mark.parametrize(
     ("suites", "fault"),
     [
-        (client_tls.TLS12_CIPHERS, ""),
-        (f"{client_tls.TLS12_CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
+        (listeners.TLS12_CIPHERS, ""),
+        (f"{listeners.TLS12_CIPHERS}:ECDHE-ECDSA-AES128-SHA256", "suite faible : acceptée"),
         ("ECDHE-RSA-AES128-GCM-SHA256", "TLS 1.2 refusé"),
     ],
 )

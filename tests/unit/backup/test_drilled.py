@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from citadelle.backup import drilled
+from citadelle.backup import backups
 from citadelle.backup.repository import Backup, Drill, Repository
 
 NOW = datetime.now(UTC)
@@ -34,7 +34,7 @@ def test_old_or_failed_drill_is_a_warning(
     """A month is left after the first backup, and after each drill."""
     drill = None if last is None else Drill(NOW - timedelta(days=last), problems)
 
-    found = list(drilled.drill_warnings(saved(made, drill)))
+    found = list(backups.drill_warnings(saved(made, drill)))
 
     assert len(found) == (expected is not None)
     assert (expected or "") in "".join(found)

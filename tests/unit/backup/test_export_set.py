@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from citadelle.backup.export_set import MANIFEST, ExportSet
+from citadelle.backup.export import MANIFEST, ExportSet
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing.variables import Secret
 

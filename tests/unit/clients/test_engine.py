@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, tunnel
-from citadelle.model.topology.machine import HERE, LocatedName, Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 SRV1, SRV2 = Machine("srv1", ssh="srv1"), Machine("srv2", ssh="srv2")
 PG1, PG2, HA2 = (

@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 # Relative to tmp_path: the path of a socket has 107 bytes at most.
 DOCKER, PODMAN = "./run/docker.sock", "./run/podman-citadelle.sock"

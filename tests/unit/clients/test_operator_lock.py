@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import operator_lock
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 
 @pytest.mark.parametrize(

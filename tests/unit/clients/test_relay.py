@@ -9,7 +9,7 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import relay, ssh, tunnel
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 BEYOND_WINDOW = 3 * relay.FRAME_BYTES * relay.WINDOW_FRAMES
 

@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import ssh
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 SRV1 = Machine("srv1", ssh="admin@srv1")
 

@@ -9,7 +9,7 @@ from invoke.exceptions import Exit
 from citadelle.base.errors import CitadelleError
 from citadelle.commands import restore
 from citadelle.model.parsing.quoting import suffixed
-from citadelle.recovery.restore import in_place, one_database, side_copy, swap
+from citadelle.recovery.restore import in_place, one_database, side_copy
 from tests.unit import factory
 
 
@@ -42,7 +42,7 @@ def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) ->
 def test_only_a_kept_state_takes_a_name_back() -> None:
     """Not another application's database; also when the name had to be cut."""
     long = "é" * 31
-    assert swap.is_kept(suffixed(long, "_avant_20261217_104100"), long)
-    assert not swap.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")
+    assert one_database.is_kept(suffixed(long, "_avant_20261217_104100"), long)
+    assert not one_database.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")
     with pytest.raises(CitadelleError, match="n'est pas l'état gardé"):
         one_database.revert(factory.cluster(), "dpi_avant_20261217_104100", pytest.fail)

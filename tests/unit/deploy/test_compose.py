@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from citadelle.deploy import render
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 from citadelle.model.topology.roles import TOOLS
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG
 from tests.unit.composed import SERVICES, SOURCE, VALUES, VARIABLES, WITH_DATA, WITH_LOG, composed

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from citadelle.deploy.delivery import volumes
-from citadelle.model.topology.networks import ATTACHED, NETWORKS
+from citadelle.model.topology import ATTACHED, NETWORKS
 from tests.laboratory import CONTAINERS, ETCD, HAPROXY, NODES, PG, PGBOUNCER
 from tests.unit.composed import SERVICES, TOPOLOGY, VALUES, composed
 

@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
-from citadelle.deploy import bundled, debian, image_build, images
+from citadelle.deploy import debian, image_build, images
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
@@ -27,7 +27,7 @@ def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(images, "EDITION", path)
     monkeypatch.setattr(image_build, "CONTEXT", tmp_path / "images")
     monkeypatch.setattr(image_build, "WHEELS", tmp_path / "wheels")
-    monkeypatch.setattr(bundled, "VERIFIED_FILE", tmp_path / "verifiees.json")
+    monkeypatch.setattr(images, "VERIFIED_FILE", tmp_path / "verifiees.json")
     monkeypatch.setattr(debian, "identity", lambda _: "base@sha256:1")
     monkeypatch.setattr(engine.api, "inspect", lambda *_, **__: [{}])  # no name is taken
     return path
@@ -87,7 +87,7 @@ def test_edition_to_go_by(
     """The latest of which every image is there."""
     in_force(edition, current)
     noted = {name: "sha256:1" for name in present if name.startswith("citadelle-airgap/")}
-    bundled.VERIFIED_FILE.write_text(json.dumps(noted))
+    images.VERIFIED_FILE.write_text(json.dumps(noted))
     monkeypatch.setattr(images, "known", lambda *_: present)
 
     assert images.latest_edition(TOPOLOGY) == expected
@@ -142,9 +142,9 @@ def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine.images, "get", lambda _: Image("sha256:3", {"bundle": "sha256:1"}))
     listing = {kept: "sha256:1", gone: "sha256:1", "autre:1": "sha256:2"}
     monkeypatch.setattr(engine.images, "identifiers", lambda: listing)
-    bundled.VERIFIED_FILE.write_text(json.dumps({kept: "sha256:1"}))
+    images.VERIFIED_FILE.write_text(json.dumps({kept: "sha256:1"}))
 
-    assert bundled.earlier_bundle_images(["citadelle/pod:vieux"]) == [gone]
+    assert images.earlier_bundle_images(["citadelle/pod:vieux"]) == [gone]
 
 
 @pytest.mark.parametrize(

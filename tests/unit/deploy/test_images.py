@@ -16,7 +16,7 @@ from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
-from citadelle.deploy import bundled, debian, image_build, images
+from citadelle.deploy import debian, image_build, images
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -135,14 +135,14 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     )
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: {image: "sha256:1"})
     monkeypatch.setattr(image_build, "_labels", lambda *_: {})
-    monkeypatch.setattr(bundled, "VERIFIED_FILE", tmp_path / "verifiees.json")
+    monkeypatch.setattr(images, "VERIFIED_FILE", tmp_path / "verifiees.json")
     return told
 
 
 def adopt(**identifiers: str) -> None:
     """Take what airgap-install has noted, by role."""
     noted = {images.bundle_name(stage): one for stage, one in identifiers.items()}
-    bundled.VERIFIED_FILE.write_text(json.dumps(noted))
+    images.VERIFIED_FILE.write_text(json.dumps(noted))
     image_build._adopt(factory.cluster(), Steps())
 
 

@@ -7,7 +7,7 @@ import pytest
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import engine
-from citadelle.deploy import bundled, image_build, images, packages, tested
+from citadelle.deploy import freshness, image_build, images, packages
 from citadelle.deploy.packages import Package
 from tests.unit import factory
 
@@ -30,7 +30,7 @@ def test_build_tells(tmp_path, monkeypatch, capsys, package, told):
     """Once, however many images hold the package."""
     name, version = package.split()
     monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
-    monkeypatch.setattr(bundled, "verified_ids", dict)
+    monkeypatch.setattr(images, "verified_ids", dict)
     monkeypatch.setattr(images, "missing", lambda _: [])
     monkeypatch.setattr(engine.images, "get", lambda _: SimpleNamespace(id="sha256:1"))
     monkeypatch.setattr(packages, "installed", lambda _: [Package("deb", name, version)])
@@ -44,5 +44,5 @@ def test_manual_states_the_ranges():
     """As the code has them."""
     page = (ROOT / "docs" / "mises-a-jour.md").read_text(encoding="utf-8")
 
-    for name, oldest, last in tested.TESTED_RANGES.values():
+    for name, oldest, last in freshness.TESTED_RANGES.values():
         assert f"{name} {oldest} à {last}.x" in page

@@ -13,7 +13,7 @@ from citadelle.lab.bench import cpu, measure, report, result, workloads
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.report import writer
 from citadelle.model import env
-from citadelle.model.topology.machine import HERE
+from citadelle.model.topology.inventory import HERE
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()

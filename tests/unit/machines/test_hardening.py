@@ -8,8 +8,8 @@ import pytest
 
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.audit import deviations
-from citadelle.audit.controls import encryption
-from citadelle.machines import hardening
+from citadelle.audit.controls import limits
+from citadelle.machines import survey
 from citadelle.model.topology import Topology, credentials, inventory
 from tests.several import SEVERAL
 from tests.unit import factory
@@ -27,7 +27,7 @@ from tests.unit import factory
 )
 def test_modules(facts, said):
     """Refused only where one could not be loaded."""
-    assert [said in one for one in hardening.hardening_blockers(facts)] == [True] * bool(said)
+    assert [said in one for one in survey.hardening_blockers(facts)] == [True] * bool(said)
 
 
 @pytest.mark.parametrize(
@@ -48,9 +48,7 @@ def test_encrypted_device(tmp_path, devices, encrypted):
         folder.mkdir(parents=True)
         (folder / "uuid").write_text(uuid)
 
-    said = subprocess.check_output(
-        ["sh", "-c", encryption.LIST_UNENCRYPTED, "sh", tmp_path, tmp_path]
-    )
+    said = subprocess.check_output(["sh", "-c", limits.LIST_UNENCRYPTED, "sh", tmp_path, tmp_path])
 
     assert (not said) == encrypted
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from citadelle.machines import matrix
 from citadelle.model.network.firewall import OpenPort
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 SRV1, SRV2, SRV3 = (Machine(f"srv{n}", address=f"192.0.2.1{n}") for n in (1, 2, 3))
 FOUND = [

@@ -13,7 +13,7 @@ from citadelle.clients import engine, ssh
 from citadelle.clients.engine.system import Info
 from citadelle.machines import survey
 from citadelle.machines.survey import Survey
-from citadelle.model.topology.machine import HERE, Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 INFO = Info("Docker", "20.10.24+dfsg1")
 FACTS = {

@@ -15,7 +15,7 @@ from citadelle import pki
 from citadelle.apply.plan import desired
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.diff import plan
-from citadelle.audit.controls.vip import vip_table_faults
+from citadelle.audit.controls.containers import vip_table_faults
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import render

@@ -10,7 +10,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.model.network import flows
 from citadelle.model.network.flows import FLOWS, Flow, Party
 from citadelle.model.settings import FIELDS
-from citadelle.model.topology.networks import ATTACHED, NETWORKS
+from citadelle.model.topology import ATTACHED, NETWORKS
 from tests.unit import factory
 
 # An application is on the published side, the house's collector beyond the only way out.

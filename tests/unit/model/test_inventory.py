@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.topology import inventory
-from citadelle.model.topology.machine import Machine
+from citadelle.model.topology.inventory import Machine
 
 EXAMPLE = env.MACHINES.read_text(encoding="utf-8")
 TWO = """datacenters: [dc1, remote]

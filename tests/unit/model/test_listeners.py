@@ -6,8 +6,8 @@ import pytest
 
 from citadelle.model.network.flows import FLOWS, POSTGRES_PORTS
 from citadelle.model.network.listeners import LISTENERS, ClientAuth, Listener, Protocol
+from citadelle.model.topology import ATTACHED, NETWORKS
 from citadelle.model.topology.certificate_specs import PLANES, TRUSTED, certificates
-from citadelle.model.topology.networks import ATTACHED, NETWORKS
 from citadelle.model.topology.roles import COPY, Role
 from tests.laboratory import CONTAINERS
 from tests.unit import factory

@@ -7,9 +7,14 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from citadelle.model.topology import Topology, inventory
-from citadelle.model.topology.endpoints import Endpoint, published_endpoints
-from citadelle.model.topology.networks import ATTACHED, NETWORKS
+from citadelle.model.topology import (
+    ATTACHED,
+    NETWORKS,
+    Endpoint,
+    Topology,
+    inventory,
+    published_endpoints,
+)
 from tests.laboratory import HAPROXY, NODES, PG, PGBOUNCER
 from tests.unit import factory
 

@@ -11,7 +11,7 @@ from citadelle.audit.controls import parameters
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import compose, render
 from citadelle.model.env import env_file
-from citadelle.model.parsing import pg_settings, pg_values
+from citadelle.model.parsing import pg_settings
 from citadelle.model.settings import tuning
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
@@ -70,7 +70,7 @@ def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
     found = pg_settings.parse(typed)
 
     assert found == ((name, value),)
-    assert pg_settings.parse(pg_values.format_pairs(found)) == found
+    assert pg_settings.parse(pg_settings.format_pairs(found)) == found
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from citadelle.observe import fatal
+from citadelle.observe import diagnosis
 
 
 def logged(kind, message):
@@ -33,5 +33,5 @@ def test_cause_is_not_hidden_by_what_follows(line, error, remedy):
         "psycopg.OperationalError: FATAL:  the database system is starting up",
     ]
 
-    assert fatal.last_error("\n".join([line, *after])) == error
-    assert remedy in fatal.remedy_for(error, "pg1", has_data=True)
+    assert diagnosis.last_error("\n".join([line, *after])) == error
+    assert remedy in diagnosis.remedy_for(error, "pg1", has_data=True)

@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from citadelle.backup.repository import Backup, Repository
-from citadelle.clients import lag
+from citadelle.clients import postgres
 from citadelle.clients.etcd import Member as Etcd
 from citadelle.clients.patroni import Member
 from citadelle.model.topology import Topology
@@ -82,12 +82,12 @@ def test_stranger_is_not_promotable() -> None:
 )
 def test_lag_is_read(rows: str, expected: dict[str, float]) -> None:
     """A NULL is no zero."""
-    assert lag.parse_lag(rows) == expected
+    assert postgres.parse_lag(rows) == expected
 
 
 def test_lag_without_primary_is_unknown() -> None:
     """Nobody is asked."""
-    assert lag.replica_lag(TOPOLOGY, None) == {}
+    assert postgres.replica_lag(TOPOLOGY, None) == {}
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [({"pg2": 1.25}, 1.25), ({}, None)])

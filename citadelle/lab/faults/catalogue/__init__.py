@@ -8,11 +8,9 @@ from citadelle.lab.faults.catalogue import (
     etcd,
     network,
     planned,
-    pods,
     pressure,
     processes,
     proxies,
-    replicas,
     stalls,
     storage,
 )
@@ -21,13 +19,13 @@ from citadelle.lab.faults.fault import Fault
 FAULTS: tuple[Fault, ...] = (
     *planned.FAULTS,
     *processes.FAULTS,
-    *pods.POD_FAULTS,
+    *processes.POD_FAULTS,
     *network.FAULTS,
     *etcd.FAULTS,
     *proxies.FAULTS,
     *storage.FAULTS,
     *stalls.FAULTS,
-    *replicas.REPLICA_FAULTS,
+    *storage.REPLICA_FAULTS,
     *pressure.FAULTS,
     *drills.FAULTS,
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults.containers import pod
 from citadelle.lab.faults.fault import (
     FAILOVER_HOLD_SECONDS,
     KILLED_GAP_SECONDS,
@@ -15,6 +16,11 @@ from citadelle.lab.faults.loads import IN_FLIGHT
 # Restarting the container, Patroni and PostgreSQL never takes less than this. The same node may
 # then take the leader lock again.
 RESTART_SECONDS = 1.0
+
+# The write gap target without fast failover: the lease, an election and a promotion.
+LEASE_GAP_SECONDS = 25.0
+# How long a stopped machine stays away: the standby serves, the replicas follow it.
+AWAY_SECONDS = 10.0
 
 
 def _kill_postgres(context: FaultContext) -> None:
@@ -87,5 +93,82 @@ FAULTS = (
         promotes=True,
         succeeded=True,
         watched=True,
+    ),
+)
+
+
+def _pause(context: FaultContext) -> None:
+    containers.pause(context, *pod(context.primary))
+
+
+def _kill(context: FaultContext) -> None:
+    containers.kill(context, *pod(context.primary))
+
+
+def _kill_unwatched(context: FaultContext) -> None:
+    context.touched.add(context.standby)
+    context.frozen.add(context.standby)
+    processes.freeze_failover_agent(context.container(context.standby))
+    _kill(context)
+
+
+def _stop(context: FaultContext) -> None:
+    """Stop PostgreSQL's container first, since Patroni needs its gateway to hand over."""
+    for name in pod(context.primary):
+        containers.stop(context, name)
+
+
+POD_FAULTS = (
+    Fault(
+        name="pod-gele",
+        title="Pod du primaire figé, puis réveillé",
+        what="Tous les processus du pod gelés ; au réveil, l'ancien se croit encore primaire.",
+        inject=_pause,
+        restore=containers.revive,
+        expectation="Un seul primaire : l'ancien, réveillé, ne peut rien acquitter.",
+        hold_seconds=FAILOVER_HOLD_SECONDS,
+        max_gap_seconds=SILENT_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="pod-tue",
+        title="Pod du primaire tué (-9)",
+        what="Patroni, PostgreSQL et passerelle tués ; le pod reste absent huit secondes.",
+        inject=_kill,
+        restore=containers.revive,
+        expectation="Le réplica synchrone lui succède aussitôt.",
+        hold_seconds=FAILOVER_HOLD_SECONDS,
+        max_gap_seconds=KILLED_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="guetteur-fige",
+        title="Agent de failover figé, puis pod du primaire tué (-9)",
+        what="SIGSTOP du programme qui surveille le primaire, puis la même mort.",
+        inject=_kill_unwatched,
+        restore=containers.revive,
+        expectation="Le bail décide, comme sans agent de failover.",
+        hold_seconds=FAILOVER_HOLD_SECONDS,
+        leased=True,
+        max_gap_seconds=LEASE_GAP_SECONDS,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
+        succeeded=False,
+    ),
+    Fault(
+        name="pod-arrete",
+        title="Pod du primaire arrêté proprement",
+        what="Arrêt normal du nœud : Patroni arrête PostgreSQL et rend le verrou.",
+        inject=_stop,
+        restore=containers.revive,
+        expectation="Le réplica est promu dès l'arrêt, sans attendre le bail.",
+        hold_seconds=AWAY_SECONDS,
+        max_gap_seconds=5,
+        max_pooled_errors=IN_FLIGHT,
+        promotes=True,
     ),
 )

@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import namespace
 from citadelle.lab.faults import cuts
 from citadelle.lab.wan import line, netem
-from citadelle.model.topology.networks import ATTACHED
+from citadelle.model.topology import ATTACHED
 from tests.laboratory import ETCD, PG
 from tests.unit import chaos_lab
 from tests.unit.factory import CLUSTER

@@ -7,9 +7,8 @@ from dataclasses import replace
 import pytest
 
 from citadelle.lab.faults import containers, drills, outcome, report
-from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.result import Mark, Second
-from citadelle.lab.load.verdict import compare
+from citadelle.lab.load.verdict import Entry, WriteOutcome, compare
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET
 from tests.unit.recovery.test_takeover_plan import TOPOLOGY

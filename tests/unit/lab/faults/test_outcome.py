@@ -10,9 +10,9 @@ import pytest
 from citadelle.lab.faults import outcome, report
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import Fault
-from citadelle.lab.faults.judge import Answer
 from citadelle.lab.faults.outcome import EndpointStats, ProbeStats
-from citadelle.lab.faults.summary import summarise
+from citadelle.lab.faults.report import summarise
+from citadelle.lab.faults.watch import Answer
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET, SEEN
 

@@ -13,7 +13,7 @@ import pytest
 
 from citadelle.lab.faults import command, outcome, report, watch
 from citadelle.lab.faults.outcome import ProbeStats
-from citadelle.lab.faults.summary import headlines, summarise
+from citadelle.lab.faults.report import headlines, summarise
 from citadelle.lab.report import chart
 from citadelle.model.topology import Topology
 from tests.unit import chaos_lab, factory

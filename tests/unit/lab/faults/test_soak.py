@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from citadelle.lab.faults import pairs, soak
+from citadelle.lab.faults import soak
 
 
 def drawn(seed, seconds=3600):
@@ -15,5 +15,5 @@ def test_a_seed_gives_one_order_of_every_fault():
     assert drawn(1) == drawn(1) != drawn(2)
     assert {*drawn(1)[::2]} == {fault.name for fault in soak.UNAIDED}
     first = {name.partition("+")[0] for name in drawn(1)[1::2]}
-    assert first == {fault.name for fault in (*pairs.FIRST_OF_PAIR, *pairs.WITH_REPOSITORY)}
+    assert first == {fault.name for fault in (*soak.FIRST_OF_PAIR, *soak.WITH_REPOSITORY)}
     assert len(drawn(1, -1)) == 1

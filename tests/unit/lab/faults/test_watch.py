@@ -10,8 +10,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import watch
-from citadelle.lab.faults.judge import Answer, Sample
-from citadelle.lab.faults.watch import Probe, ProbeTarget
+from citadelle.lab.faults.watch import Answer, Probe, ProbeTarget, Sample
 from citadelle.lab.load import session
 from citadelle.lab.load.session import AnswerTimeout
 from citadelle.model.cluster import Cluster

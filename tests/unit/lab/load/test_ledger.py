@@ -7,8 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.lab.load.ledger import CHUNK, RECORD, Entry, Ledger, WriteOutcome
-from citadelle.lab.load.verdict import EXAMPLES, Key, Verdict, compare
+from citadelle.lab.load.verdict import (
+    CHUNK,
+    EXAMPLES,
+    RECORD,
+    Entry,
+    Key,
+    Ledger,
+    Verdict,
+    WriteOutcome,
+    compare,
+)
 
 ACKNOWLEDGED, REFUSED, DOUBT = WriteOutcome
 

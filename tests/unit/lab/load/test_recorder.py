@@ -7,8 +7,7 @@ import math
 import psycopg
 import pytest
 
-from citadelle.lab.load.histogram import GROWTH, HIGHEST_SECONDS, Histogram
-from citadelle.lab.load.recorder import Recorder
+from citadelle.lab.load.recorder import GROWTH, HIGHEST_SECONDS, Histogram, Recorder
 from citadelle.lab.load.result import Gap, Mark
 from tests.unit.stress_lab import LOST, Clock
 

@@ -12,8 +12,8 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base import release
-from citadelle.lab.load import live, report
-from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load import report
+from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.recorder import Snapshot
 from citadelle.lab.load.result import ErrorClass, Gap, Mark, Result, Second
 from citadelle.lab.load.verdict import Verdict, Writer
@@ -176,14 +176,14 @@ def test_live_line() -> None:
     """Elapsed, rate, latencies, gap, errors by class, in that order."""
     seen = Snapshot(75.2, 9000, seconds()[0], (ERROR,), 2.5)
 
-    assert live.progress_line(seen).plain == (
+    assert report.progress_line(seen).plain == (
         "1 min 15 s  100 req/s  p50/p99 2,0/20,0 ms  coupure max 2,5 s  requête 57 × 4"
     )
 
 
 def test_live_line_before_anything() -> None:
     """A run that has just begun, and does not write."""
-    assert live.progress_line(Snapshot(0.2, 0, None, (), None)).plain == "0 s  aucune erreur"
+    assert report.progress_line(Snapshot(0.2, 0, None, (), None)).plain == "0 s  aucune erreur"
 
 
 def test_gap_is_shaded() -> None:

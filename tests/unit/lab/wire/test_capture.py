@@ -16,7 +16,7 @@ from citadelle.clients import engine
 from citadelle.lab.wire import capture
 from citadelle.lab.wire.capture import Tap, capturing
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.model.topology import NETWORKS
 from tests.unit import factory
 
 LAST = b"derniers mots"

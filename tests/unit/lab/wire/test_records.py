@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
-from citadelle.lab.wire import hello, records
+from citadelle.lab.wire import records
 from citadelle.lab.wire.records import RecordParser
 from tests.unit.pcaps import alert, client_hello, data, record, server_hello
 
@@ -26,14 +26,14 @@ def client(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
     """Walk what a client sends."""
-    return walk(RecordParser(hello.CLIENT_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(records.CLIENT_HELLO, preamble, late), content, cut)
 
 
 def server(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
     """Walk what a server sends."""
-    return walk(RecordParser(hello.SERVER_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(records.SERVER_HELLO, preamble, late), content, cut)
 
 
 @pytest.mark.parametrize("cut", CUTS)
@@ -41,17 +41,17 @@ def test_client_hello_is_read(cut: int) -> None:
     """The name asked for, the versions and suites offered."""
     found = client(client_hello("etcd1") + data() + data(), cut)
 
-    assert found.client == hello.ClientHello("etcd1", (0x0304, 0x0303), (0x1301, 0xC02B))
+    assert found.client == records.ClientHello("etcd1", (0x0304, 0x0303), (0x1301, 0xC02B))
     assert (found.broken, found.records, found.truncated) == ("", 3, False)
 
 
 @pytest.mark.parametrize("cut", CUTS)
-@pytest.mark.parametrize("version", [hello.TLS_1_3, 0x0303, 0x0302, 0x0301])
+@pytest.mark.parametrize("version", [records.TLS_1_3, 0x0303, 0x0302, 0x0301])
 def test_negotiated_version_is_read(version: int, cut: int) -> None:
     """In TLS 1.3 an extension says it, the field of old says 1.2."""
     found = server(server_hello(version, 0xC02B) + data(), cut)
 
-    assert found.server == hello.ServerHello(version, 0xC02B, retry=False)
+    assert found.server == records.ServerHello(version, 0xC02B, retry=False)
     assert found.broken == ""
 
 
@@ -247,12 +247,12 @@ def test_late_stream_shows_its_handshake_if_captured() -> None:
     found = server(server_hello() + data(), late=True)
 
     assert found.server is not None
-    assert found.server.version == hello.TLS_1_3
+    assert found.server.version == records.TLS_1_3
 
 
 def test_nothing_is_read_behind_a_hole() -> None:
     """Records cannot be followed there; the stream says that bytes are missing."""
-    parser = RecordParser(hello.CLIENT_HELLO)
+    parser = RecordParser(records.CLIENT_HELLO)
     parser.feed(client_hello() + data())
     parser.gap()
     parser.feed(HTTP)

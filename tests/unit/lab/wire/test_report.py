@@ -16,9 +16,8 @@ from rich.console import Console
 from citadelle.base.numbers import size
 from citadelle.lab.report import writer
 from citadelle.lab.wire import picture, report
-from citadelle.lab.wire.summary import OBSERVED_FLOWS
-from citadelle.lab.wire.verdict import Result
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result
+from citadelle.model.topology import NETWORKS
 from tests.unit.wire_lab import CANARY, exercise, judged, talk
 
 STEPS = [("Bascule planifiée", 12.34)]

@@ -10,9 +10,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.lab.wire.canaries import PROXY_V2
 from citadelle.lab.wire.judgement import Fault, Kind
 from citadelle.lab.wire.records import ALERT_SIZE
-from citadelle.lab.wire.summary import OBSERVED_FLOWS
-from citadelle.lab.wire.verdict import analyse
-from citadelle.model.topology.networks import NETWORKS
+from citadelle.lab.wire.verdict import OBSERVED_FLOWS, analyse
+from citadelle.model.topology import NETWORKS
 from tests.unit import pcaps, wire_lab
 from tests.unit.pcaps import Talk, alert, client_hello, data, finished, server_hello
 from tests.unit.wire_lab import CANARY, TOPOLOGY, WITNESS_PORT, faults, judged, last, talk
